@@ -90,17 +90,22 @@ func TestOnlyTheFirstLeaseOfAClaimMayExceedItsByteLimit(t *testing.T) {
 	})
 }
 
-// The size of jobs that are created while an advance is in flight cannot be known. What does not fit is ready again at once,
+// A job can grow while its claim is in flight. What does not fit is ready again at once,
 // even if the claim is being retried, and has not used an attempt.
 func TestLeasesBeyondTheByteLimitAreReleased(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
-		w.create(numbered(8, job{id: "small", in: time.Second})...)
+		jobs := numbered(8, job{in: time.Second})
+		w.create(jobs...)
 		var running sync.WaitGroup
 		var leases []*storagev1.Execution
 		running.Go(func() { leases = w.pollFor(limitedPoll("c", 1<<20)) })
 		synctest.Wait()
 		w.held.Store(true)
-		running.Go(func() { w.create(numbered(8, job{id: "large", payloadBytes: largePayload})...) })
+		for _, j := range jobs {
+			w.Propose(0, &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+				Tenant: "default", JobId: j.id, Fields: []string{"payload"}, Template: &storagev1.Template{Payload: make([]byte, largePayload)},
+			}}, func(fsm.Result, error) {})
+		}
 		time.Sleep(1100 * time.Millisecond)
 		w.held.Store(false)
 		w.signal()
@@ -110,7 +115,7 @@ func TestLeasesBeyondTheByteLimitAreReleased(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		rest := w.poll("rest", 1000, time.Second)
-		if len(rest) != 12 || w.d.Stats().LeasesReleased != 4 || slices.ContainsFunc(rest, func(e *storagev1.Execution) bool { return e.Attempt != 1 }) {
+		if len(rest) != 4 || w.d.Stats().LeasesReleased != 4 || slices.ContainsFunc(rest, func(e *storagev1.Execution) bool { return e.Attempt != 1 }) {
 			t.Errorf("then %v, with %d released", idsOf(rest), w.d.Stats().LeasesReleased)
 		}
 	})

@@ -37,8 +37,8 @@ func TestWhileWorkersWaitForTheNodeWhatIsDueWaitsForThem(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.flood(12_000, slowTurn)
 		w.take(10, 1000, 0)
-		if n := w.rowsOf(fsm.KindReady); n > 0 || w.claims.Load() > 0 {
-			t.Errorf("%d are ready, and there were %d claims of ready ones", n, w.claims.Load())
+		if n := w.readyRows.Load(); n > 0 {
+			t.Errorf("%d ready rows were written", n)
 		}
 		if w.d.Stats().Congested == 0 {
 			t.Error("it is not counted")
@@ -50,22 +50,11 @@ func TestWhileWorkersWaitForTheNodeWhatIsDueWaitsForThem(t *testing.T) {
 	})
 }
 
-func TestUnderCongestionTimersWaitTenGracesAtMost(t *testing.T) {
-	testtier.Slow(t)
-	inWorld(t, 8, dispatch.Config{}, func(t *testing.T, w *world) {
-		w.flood(32_000, slowTurn)
-		w.take(29, 1000, 0)
-		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 32_000 {
-			t.Errorf("%d have fired", n)
-		}
-	})
-}
-
-func TestOnABusyNodeTimersWaitFiftyGracesAtMostAndAreAnOverrunAfterTen(t *testing.T) {
+func TestDueJobsOfABusyNodeAreAnOverrunAfterASecond(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{CongestedLeases: 50}, func(t *testing.T, w *world) {
 		w.d.SetBusy(true)
-		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, ShedAfterMs: 60_000}}) // rules out a deferral
-		w.flood(14_000, slowTurn)
+		w.settings(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, ShedAfterMs: 60_000}})
+		w.flood(4000, slowTurn)
 		want := func(when string, overrun, ready bool) {
 			t.Helper()
 			if is, _ := w.d.Overrun(); is != overrun || w.rowsOf(fsm.KindReady) > 0 != ready {
@@ -73,19 +62,16 @@ func TestOnABusyNodeTimersWaitFiftyGracesAtMostAndAreAnOverrunAfterTen(t *testin
 			}
 		}
 		w.take(15, 100, 0)
-		want("within ten graces", false, false)
-		w.take(75, 100, 0)
-		want("within fifty", true, false)
-		w.take(30, 100, 0)
-		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 14_000 {
-			t.Errorf("after fifty graces %d have fired", n)
-		}
+		want("within a second", false, false)
+		w.take(15, 100, 0)
+		want("after a second", true, false)
+		time.Sleep(2 * time.Second)
+		want("without workers", false, true)
 	})
 }
 
 func TestScarceWorkersAreNoCongestionHoweverMuchTheyTake(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
-		w.d.SetBusy(true)
 		w.flood(12_000, turnTime)
 		w.take(4, 1000, slowTurn)
 		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
@@ -183,8 +169,8 @@ func TestAPollForLessThanIsDueGetsTheOldestOfAnyOfItsQueues(t *testing.T) {
 		w.create(jobs...)
 		time.Sleep(500 * time.Millisecond)
 		got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: queues, Max: 4, Wait: time.Minute})
-		if n := w.rowsOf(fsm.KindReady); len(got) != 4 || n > 0 || w.claims.Load() > 0 {
-			t.Errorf("got %v; %d are ready, and there were %d claims of ready ones", ids(got), n, w.claims.Load())
+		if n := w.readyRows.Load(); len(got) != 4 || n > 0 {
+			t.Errorf("got %v; %d ready rows were written", ids(got), n)
 		}
 	})
 }

@@ -171,7 +171,7 @@ func TestAJobIsLeasedInTheEntryThatCreatesIt(t *testing.T) {
 		l.create(0, "a")
 		l.create(0, "b")
 		l.create(0, "c")
-		l.wantEntries("create_jobs, advance a", "create_jobs, create_jobs, advance b c")
+		l.wantEntries("create_jobs, claim a", "create_jobs, create_jobs, claim b c")
 		if a, b := len(<-first), len(<-second); a+b != 3 {
 			l.t.Errorf("the polls got %d and %d leases, want 3 in all", a, b)
 		}
@@ -199,7 +199,7 @@ func TestAnIdleWorkersCompletionSharesTheEntryOfTheNextCreate(t *testing.T) {
 		l.poll("2", 1, time.Minute)
 		time.Sleep(tick - time.Millisecond)
 		l.create(0, "b")
-		l.wantEntries("create_jobs, advance a", "create_jobs, completions, advance b")
+		l.wantEntries("create_jobs, claim a", "create_jobs, completions, claim b")
 	})
 }
 
@@ -207,7 +207,7 @@ func TestANewJobDoesNotStartEarly(t *testing.T) {
 	onLeader(t, time.Millisecond, func(l *leader) {
 		l.poll("1", 1, time.Minute)
 		l.create(1, "a")
-		l.wantEntries("create_jobs", "advance a")
+		l.wantEntries("create_jobs", "claim a")
 	})
 }
 
@@ -237,7 +237,9 @@ func TestANewJobDoesNotBypassALimitOrAPause(t *testing.T) {
 				l.settle()
 				l.poll("1", 1, time.Minute)
 				l.create(0, "a")
-				l.wantEntries("create_jobs, advance")
+				if got := strings.Join(l.settle(), ", "); got != "create_jobs, advance" {
+					l.t.Errorf("the commands are %q, want the job to become ready without a claim", got)
+				}
 			})
 		})
 	}
@@ -249,9 +251,9 @@ func TestADuplicateCreateCostsNoFurtherEntry(t *testing.T) {
 		l.poll("2", 1, time.Minute)
 		l.create(0, "a")
 		l.create(0, "a")
-		l.wantEntries("create_jobs, advance a", "create_jobs, advance")
+		l.wantEntries("create_jobs, claim a", "create_jobs, claim")
 		l.create(0, "b")
-		l.wantEntries("create_jobs, advance b")
+		l.wantEntries("create_jobs, claim b")
 	})
 }
 

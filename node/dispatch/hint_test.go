@@ -169,8 +169,8 @@ func TestDueTimersMeetThePollThatTheHintBrings(t *testing.T) {
 		w.create(job{id: "a", in: 5 * time.Second})
 		before := w.entries.Load()
 		time.Sleep(6 * time.Second)
-		if n := w.entries.Load() - before; n != 1 || w.claims.Load() != 0 || w.rowsOf(fsm.KindLeased) != 1 {
-			t.Errorf("%d entries, %d claims, %d leased; must be 1, 0, 1", n, w.claims.Load(), w.rowsOf(fsm.KindLeased))
+		if n := w.entries.Load() - before; n != 1 || w.readyRows.Load() != 0 || w.rowsOf(fsm.KindLeased) != 1 {
+			t.Errorf("%d entries, %d ready rows, %d leased; must be 1, 0, 1", n, w.readyRows.Load(), w.rowsOf(fsm.KindLeased))
 		}
 		if hints := o.take(); len(hints) != 1 {
 			t.Errorf("%d hints, must be 1: %v", len(hints), hints)

@@ -49,8 +49,8 @@ type host struct {
 	loop    sync.Mutex
 	mu      sync.Mutex
 	mailbox []proposed
-	// entries that were applied, and commands of two kinds in them.
-	entries, advances, claims atomic.Int64
+	// These count the applied entries, their Advance commands, and the ready rows that they wrote.
+	entries, advances, readyRows atomic.Int64
 }
 
 type hostShard struct {
@@ -177,13 +177,11 @@ func (h *host) apply(sh *hostShard, list []proposed) func() {
 		if p.cmd.Advance != nil {
 			h.advances.Add(1)
 		}
-		if p.cmd.Claim != nil {
-			h.claims.Add(1)
-		}
 	}
 	h.entries.Add(1)
 	sh.index++
 	results, effects := sh.machine.Apply(sh.rows, sh.index, entry)
+	h.readyRows.Add(int64(len(effects.Ready)))
 	batch := h.engine.NewBatch()
 	if err := sh.rows.Flush(batch); err != nil {
 		panic(err)

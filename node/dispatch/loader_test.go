@@ -28,7 +28,7 @@ func TestLoadGathersIntoFewEntriesAndFullPolls(t *testing.T) {
 		polls, latest := w.drain(t, 2, 500, n)
 		after := w.d.Stats()
 		rounds := int(after.Rounds - before.Rounds)
-		t.Logf("%d rounds, %d entries, %d claims, %d polls, latest %v", rounds, w.entries.Load()-entries, w.claims.Load(), polls, latest)
+		t.Logf("%d rounds, %d entries, %d ready rows, %d polls, latest %v", rounds, w.entries.Load()-entries, w.readyRows.Load(), polls, latest)
 		if perRound := n / rounds; perRound < 8 {
 			t.Errorf("%d leases in a round", perRound)
 		}
@@ -38,8 +38,8 @@ func TestLoadGathersIntoFewEntriesAndFullPolls(t *testing.T) {
 		if latest > 500*time.Millisecond {
 			t.Errorf("one was late by %v", latest)
 		}
-		if w.claims.Load() > 0 {
-			t.Errorf("%d claims: workers wait all the time, everything fires into their hands", w.claims.Load())
+		if w.readyRows.Load() > 0 {
+			t.Errorf("%d ready rows: workers wait all the time, everything fires into their hands", w.readyRows.Load())
 		}
 	})
 }

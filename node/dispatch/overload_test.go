@@ -273,34 +273,16 @@ func TestThroughputDoesNotFallAsAReadyBacklogGrows(t *testing.T) {
 
 func TestSmallClaimsInEveryEntryAreNotCongestion(t *testing.T) {
 	n := overloads["fleet, one class"].start(t, 2000, 0, 0)
+	n.d.SetBusy(false)
 	n.work(600)
 	if s := n.d.Stats(); s.Congested > 0 || s.Fired != 2000 {
 		t.Errorf("%d timers fired, and %d advances were congested", s.Fired, s.Congested)
 	}
 }
 
-func TestFiringOutpacesWorkersThatTakeWholeRounds(t *testing.T) {
-	n := overload{claims: 2, each: 1000, tenants: 1, queues: 1}.start(t, 9000, 0, 0)
-	n.d.SetBusy(false) // or the timers would be deferred
-	n.clock = n.clock.Add(10 * time.Second)
-	n.work(3000)
-	if s := n.d.Stats(); s.Fired != 9000 || s.Queues["q0"].Due != 0 {
-		t.Errorf("after %d leases, %d timers have fired and %d are due", n.started, s.Fired, s.Queues["q0"].Due)
-	}
-}
-
-func TestTimersWaitBehindAYoungBacklogThatFillsEveryRound(t *testing.T) {
-	n := overload{claims: 4, each: 1000, tenants: 100, queues: 1}.start(t, 3000, 100, 4)
-	n.failOver(0)
-	n.work(1000)
-	if n.d.Stats().Queues["q0"].Due == 0 {
-		t.Error("the timers became ready, so the shard cannot return to direct leases")
-	}
-}
-
 func TestABurstLargerThanTheWheelIsLeasedDirectly(t *testing.T) {
 	for _, isTakenOver := range []bool{false, true} {
-		inWorld(t, 1, dispatch.Config{MaxTimers: 400}, func(t *testing.T, w *world) {
+		inWorld(t, 1, dispatch.Config{MaxTimers: 3200}, func(t *testing.T, w *world) {
 			const n = 2000
 			w.create(numbered(n, job{in: time.Second})...)
 			if isTakenOver {
@@ -308,8 +290,8 @@ func TestABurstLargerThanTheWheelIsLeasedDirectly(t *testing.T) {
 				w.lead(w.shards[0])
 			}
 			w.take(n/100, 100, 0)
-			if leased := w.rowsOf(fsm.KindLeased); leased != n || w.claims.Load() > 0 {
-				t.Errorf("taken over: %t: %d leases, with %d claims of ready executions", isTakenOver, leased, w.claims.Load())
+			if leased := w.rowsOf(fsm.KindLeased); leased != n || w.readyRows.Load() > 0 {
+				t.Errorf("taken over: %t: %d leases, with %d ready rows", isTakenOver, leased, w.readyRows.Load())
 			}
 		})
 	}

@@ -63,8 +63,8 @@ func TestDueTimersWaitAGraceForWorkersThatAreAbout(t *testing.T) {
 		if n := w.rowsOf(fsm.KindReady); n != 0 {
 			t.Errorf("fired with nobody to take it, 40 ms after it was due and 50 after a poll left")
 		}
-		if got := w.poll("c3", 1, time.Minute); len(got) != 1 || got[0].JobId != "b" || w.claims.Load() != 0 {
-			t.Errorf("got %v with %d claims of ready ones", ids(got), w.claims.Load())
+		if got := w.poll("c3", 1, time.Minute); len(got) != 1 || got[0].JobId != "b" || w.readyRows.Load() != 0 {
+			t.Errorf("got %v with %d ready rows", ids(got), w.readyRows.Load())
 		}
 		time.Sleep(time.Second)
 		if n := w.rowsOf(fsm.KindReady); n != 1 {

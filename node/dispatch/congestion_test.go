@@ -162,12 +162,11 @@ func TestCongestionDoesNotOverrideFairnessWithABacklog(t *testing.T) {
 func TestAPollForLessThanIsDueGetsTheOldestOfAnyOfItsQueues(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		queues := []string{"a", "b"}
-		jobs := numbered(10, job{in: time.Second})
+		jobs := numbered(10, job{in: 5 * time.Second}) // the poll is no longer recent by then
 		for i := range jobs {
 			jobs[i].queue = queues[i%2]
 		}
 		w.create(jobs...)
-		time.Sleep(500 * time.Millisecond)
 		got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: queues, Max: 4, Wait: time.Minute})
 		if n := w.readyRows.Load(); len(got) != 4 || n > 0 {
 			t.Errorf("got %v; %d ready rows were written", ids(got), n)

@@ -360,6 +360,10 @@ func (pt *pollTable) reserve(p *poll, n, bytes int) {
 	p.reservedBytes += bytes
 	if p.remaining() <= 0 {
 		pt.dequeue(p)
+		now := pt.cfg.Clock()
+		for _, q := range p.queues {
+			q.lastPoll = now // the queue still has a worker, however long the poll has waited
+		}
 	}
 }
 

@@ -71,8 +71,8 @@ func TestQuietSaysWhatIsDueNext(t *testing.T) {
 		w.d.ClockChanged()
 		time.Sleep(turnTime + time.Microsecond) // a shard that rests does so for longer
 		wants(begin.Add(2*time.Hour).UnixMilli(), 0)
-		if n := w.entries.Load() - entries; n != 1 {
-			t.Errorf("a timer that is gone cost %d entries; want one", n)
+		if n := w.entries.Load() - entries; n != 0 {
+			t.Errorf("a timer that is gone cost %d entries; want none", n)
 		}
 		moved.Store(int64(2 * time.Hour))
 		w.held.Store(true)

@@ -19,7 +19,11 @@ func (pl *plan) advance(sh *shard) {
 		pl.d.counts.Congested++
 	}
 	// The state machine has to know of a backlog, or it would count its jobs as missed.
-	defers := s.Postponed >= timing.Overdue && pl.now.Sub(sh.deferredAt) >= timing.Overdue
+	waited := s.Postponed
+	if pl.d.busy && !pl.d.cfg.ClockStands {
+		waited = max(waited, sh.timers.Lag(pl.nowMS, pl.now))
+	}
+	defers := waited >= timing.Overdue && pl.now.Sub(sh.deferredAt) >= timing.Overdue
 	if len(s.Fire) == 0 && !defers {
 		return
 	}

@@ -170,7 +170,12 @@ func (ix *Index) Arrived() *Timer {
 	if ix.due.urgent.len >= ix.Limits.Urgent {
 		return nil
 	}
-	return ix.arrived.first
+	// Picks fire in any order, but an occurrence must stay on its side of a pause's end.
+	next, urgent := ix.arrived.first, ix.due.urgent.first
+	if next != nil && urgent != nil && (next.Kind() == fsm.TimerPauseEnd) != (urgent.Kind() == fsm.TimerPauseEnd) {
+		return nil
+	}
+	return next
 }
 
 // Admit makes a timer due. It waits for a worker if mayWait is set and the due set has room, and is otherwise urgent.

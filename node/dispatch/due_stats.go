@@ -33,10 +33,13 @@ func (r dueReporter) TimersOf(tenant string) (n int64) {
 }
 
 func (r dueReporter) OldestTimers() map[string]int64 {
-	oldest := map[string]int64{}
+	oldest, nowMS := map[string]int64{}, r.d.host.Now()
 	r.eachShard(func(sh *shard) {
-		for b := range sh.timers.Backlogs(r.d.cfg.Clock()) {
-			oldest[b.Queue] = min(cmp.Or(oldest[b.Queue], b.FirstMS), b.FirstMS)
+		skip := func(tenant string) bool {
+			return sh.settings.pausedTenants[tenant] || sh.limitsOf(tenantLimit(tenant)) != nil
+		}
+		for queue, waited := range sh.timers.LongestWaits(r.d.cfg.Clock(), skip) {
+			oldest[queue] = min(cmp.Or(oldest[queue], nowMS), nowMS-waited.Milliseconds())
 		}
 	})
 	return oldest

@@ -78,3 +78,19 @@ func (ix *Index) AddLate(late *backlog.Late, nowMS int64, now time.Time, limit t
 		late.Add(backlog.Late{Jobs: int64(ix.arrived.len), OldestMS: t.AtMS})
 	}
 }
+
+// LongestWaits returns, by queue, how long the first job has waited for a worker. It passes over a bounded number of jobs of the tenants
+// to skip.
+func (ix *Index) LongestWaits(now time.Time, skip func(tenant string) bool) map[string]time.Duration {
+	const maxSkipped = 256
+	waits := map[string]time.Duration{}
+	for _, q := range ix.due.queues {
+		for t, n := q.first, 0; t != nil && n < maxSkipped; t, n = t.next, n+1 {
+			if !skip(string(t.tenant())) {
+				waits[q.name] = now.Sub(ix.began) - t.noticed
+				break
+			}
+		}
+	}
+	return waits
+}

@@ -33,6 +33,8 @@ var importLimits = []struct{ from, within, only string }{
 	{"fsm/...", "...", "fsm/... internal/{idhash,jobheader,truncate} proto/carillon/storage/v1"},
 	{"wheel cron internal/{idhash,jobheader,truncate} node/clock", "...", ""},
 	{"store", "...", "fsm"},
+	{"node/dispatch/internal/{timers,tick,fair,permits,tally}", "node/dispatch/...", "node/dispatch/internal/timing"},
+	{"node/dispatch/internal/{ready,leases}", "node/dispatch/internal/{ready,leases}", ""},
 	{"cli/... client/clienttest", serverPackages + " internal/{backend,shard,query,eventlog}", "node"},
 }
 

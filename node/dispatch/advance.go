@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"time"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
@@ -14,16 +16,16 @@ func (pl *plan) advance(sh *shard) {
 	if hasRound := r != nil && r.plan == pl.number; sh.timers.Due() == 0 || !hasRound && !pl.canOpen(sh) {
 		return
 	}
-	s := sh.timers.Select(pl.now, pl.d.cfg.Grace, roundLimit, func(queue string) timers.Demand { return pl.d.demandOf(queue, pl.now) })
-	if pl.wakeAfter(s.Sleep); s.Postponed > 0 {
+	s := sh.timers.Select(pl.Now, pl.d.cfg.Grace, roundLimit, func(queue string) timers.Demand { return pl.d.demandOf(queue, pl.Now) })
+	if pl.WakeAfter(s.Sleep); s.Postponed > 0 {
 		pl.d.counts.Congested++
 	}
 	// The state machine has to know of a backlog, or it would count its jobs as missed.
 	waited := s.Postponed
 	if pl.d.busy && !pl.d.cfg.ClockStands {
-		waited = max(waited, sh.timers.Lag(pl.nowMS, pl.now))
+		waited = max(waited, sh.timers.Lag(pl.nowMS, pl.Now))
 	}
-	defers := waited >= timing.Overdue && pl.now.Sub(sh.deferredAt) >= timing.Overdue
+	defers := waited >= timing.Overdue && pl.Now.Sub(sh.deferredAt) >= timing.Overdue
 	if len(s.Fire) == 0 && !defers {
 		return
 	}
@@ -31,16 +33,25 @@ func (pl *plan) advance(sh *shard) {
 		r = pl.open(sh)
 	}
 	if defers {
-		sh.deferredAt = pl.now
+		sh.deferredAt = pl.Now
 	}
 	r.timers = append(r.timers, s.Fire...)
 	r.advance = &storagev1.Advance{Limit: uint32(max(1, len(s.Fire))), Defers: defers}
 	// Without names, the oldest timers fire. That is cheaper, and the same if none is to remain.
-	if defers || sh.picksTimers() && len(r.timers) < sh.timers.Due() {
+	if defers || sh.index.PicksTimers() && len(r.timers) < sh.timers.Due() {
 		for _, t := range s.Fire {
 			r.advance.Timers = append(r.advance.Timers, []byte(t.Key))
 		}
 	}
+}
+
+// demandOf says what a queue's due jobs are waiting for. On a manual clock, a node is never saturated.
+func (d *Dispatcher) demandOf(queue string, now time.Time) timers.Demand {
+	demand := d.polls.DemandOf(queue, d.busy, now)
+	if d.cfg.ClockStands {
+		return min(demand, timers.HasWorkers)
+	}
+	return demand
 }
 
 // advanceDone handles the result of an advance. Its effects have already reported the timers that fired.
@@ -51,7 +62,7 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 	d.finishOne(r, &result)
 }
 
-// keepUnfired deals with the timers that a finished round was meant to fire and did not. The caller must hold the lock.
+// keepUnfired deals with the timers that a finished round was meant to fire and did not.
 func (d *Dispatcher) keepUnfired(r *round) {
 	sh := r.shard
 	for _, t := range r.timers {

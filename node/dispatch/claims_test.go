@@ -10,20 +10,17 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // loaded is a dispatcher that leads n shards of which nothing is to be read. Its proposals get no answer.
 func loaded(t testing.TB, shards int) *Dispatcher {
-	d, err := New(Config{MaxReady: 1 << 20}, &model{t: t})
-	if err != nil {
-		t.Fatal(err)
+	d := newFixtureWith(t, Config{MaxReady: 1 << 20}).d
+	for id := 1; id < shards; id++ {
+		d.lead(t, uint32(id))
 	}
-	for id := range uint32(shards) {
-		d.Takeover(id, 1)
-		d.shards.byID[id].discovered, d.shards.byID[id].ready = true, true
-	}
-	d.loader.pending.takeovers = nil
 	return d
 }
 
@@ -44,7 +41,7 @@ func (d *Dispatcher) becomeReady(t testing.TB, shard uint32, queue string, nomin
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.ready.readyAdded(d.shards.byID[shard], ref)
+	d.ready.Add(d.shards.byID[shard].index, ref)
 }
 
 // TestPollsAreServedInTheOrderInWhichTheyCame, whatever queues they name: each takes from the queue that has had the fewest
@@ -165,8 +162,7 @@ func BenchmarkPlanOfReady(b *testing.B) {
 		for _, sh := range d.shards.led {
 			sh.round = &round{shard: sh}
 		}
-		d.Takeover(benchmarkShards, 1)
-		d.shards.byID[benchmarkShards].discovered, d.shards.byID[benchmarkShards].ready = true, true
+		d.lead(b, benchmarkShards)
 		for b.Loop() {
 			if proposals, _ := d.plan(time.Now(), nil); len(proposals) != 0 {
 				b.Fatalf("%d claims", len(proposals))
@@ -176,7 +172,7 @@ func BenchmarkPlanOfReady(b *testing.B) {
 }
 
 func TestAClaimJoinsAnEntryUnlessAnotherShardHasMuchOlderWork(t *testing.T) {
-	for lead, want := range map[int64]uint32{olderMS: 1, olderMS + 1: 0} {
+	for lead, want := range map[int64]uint32{timing.OlderMS: 1, timing.OlderMS + 1: 0} {
 		d := loaded(t, 2)
 		d.becomeReady(t, 0, "q", 1)
 		d.becomeReady(t, 1, "q", 1+lead)
@@ -184,6 +180,69 @@ func TestAClaimJoinsAnEntryUnlessAnotherShardHasMuchOlderWork(t *testing.T) {
 		proposals, _ := d.plan(time.Now(), map[uint32][]*storagev1.Command{1: {{Completions: &storagev1.Completions{}}}})
 		if len(proposals) != 1 || proposals[0].Shard != want {
 			t.Errorf("shard 0 is %d ms older: proposed %v, want a claim in shard %d", lead, proposals, want)
+		}
+	}
+}
+
+// A tenant that is far ahead waits for a busy shard; other queues do not.
+func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
+	m := newFixtureWith(t, Config{})
+	d, busy := m.d, m.d.lead(t, 1)
+	for i := range 5 {
+		m.add(readyRef(t, "a", "ahead", "", fmt.Sprint("x", i)))
+		m.add(readyRef(t, "b", "other", "", fmt.Sprint("z", i)))
+		d.ready.Add(busy.index, readyRef(t, "a", "behind", "", fmt.Sprint("y", i)))
+	}
+	// Rejected picks are charged too, which puts the tenant far ahead.
+	m.sh.index.Access.IsOpen = true
+	q := d.ready.Acquire("a")
+	for range 1000 {
+		var c ready.Claim
+		s, _ := q.Slice(q.OpenRanks(), &timing.Alarm{Now: time.Now()})
+		d.ready.Take(&c, &s, 1, math.MaxInt)
+		d.ready.PutBack(&c)
+	}
+	now := time.Now()
+	busy.round = &round{shard: busy, began: now}
+	both, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"a", "b"}, Max: 1, Wait: time.Minute}, 0, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	only, err := d.enter(&PollRequest{ClaimID: "2", Queues: []string{"b"}, Max: 1, Wait: time.Minute}, 0, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, sleep := d.plan(now, nil); both.Reserved() == 0 || only.Reserved() == 0 {
+		t.Errorf("of 5 ready in b: a poll of a and b gets %d, one of b %d; the planner sleeps %v", both.Reserved(), only.Reserved(), sleep)
+	}
+}
+
+func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
+	for _, c := range []struct {
+		name, key string
+		leadMS    int64
+		busy      time.Duration
+		want      int
+	}{
+		{"far older", "", timing.FarOlderMS + 1, 0, 0},
+		{"a little older", "", timing.FarOlderMS, 0, 1},
+		{"busy for long", "", timing.FarOlderMS + 1, timing.BusyShardWait, 1},
+		{"of another key", "k", timing.FarOlderMS + 1, 0, 1},
+	} {
+		m := newFixture(t)
+		d, now := m.d, time.Now()
+		busy := d.lead(t, 1)
+		busy.round = &round{shard: busy, began: now.Add(-c.busy)}
+		m.add(readyRef(t, "q", "t", "", "young"))
+		old := readyRef(t, "q", "t", c.key, "old")
+		old.NominalMS -= c.leadMS
+		d.ready.Add(busy.index, old)
+		p, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if d.plan(now, nil); p.Reserved() != c.want {
+			t.Errorf("%s: the poll gets %d, want %d", c.name, p.Reserved(), c.want)
 		}
 	}
 }

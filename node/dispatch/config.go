@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -29,11 +31,13 @@ const (
 	MaxLeasesPerPoll = 1000
 	// MaxQueuesPerPoll bounds PollRequest.Queues.
 	MaxQueuesPerPoll = 100
+	// MaxInterest bounds the number of queues in which one node may register interest.
+	MaxInterest = polls.MaxInterest
+	// AskingPace is the minimum interval between permit exchanges.
+	AskingPace = timing.MinExchangeInterval
 
 	// roundLimit is the most executions that one round may claim or release, and the most timers that one command may fire.
 	roundLimit = 1000
-	// sliceLimit is the most executions that a poll picks from one shard before the other shards are considered.
-	sliceLimit = 250
 	// commandLimit bounds the number of claims in a round.
 	commandLimit = 250
 	// overrunDepth is the number of ready executions above which a congested queue has a backlog.
@@ -88,7 +92,7 @@ type Config struct {
 	RoundsPerSecond, RoundBurst int
 	// Deprecated: Quantum has no effect.
 	Quantum time.Duration
-	// Tick is the period in which due timers are collected so that they fire together; see tick.go. It is rounded down to
+	// Tick is the period in which due timers are collected so that they fire together. It is rounded down to
 	// milliseconds. The default of 1 ms fires every timer as it falls due.
 	Tick time.Duration
 	// SlowTick replaces Tick while few timers fall due. It should be a multiple of Tick, which is the default. ClockStands turns it off.
@@ -146,11 +150,6 @@ type Faults struct {
 	// them.
 	ReadyKeysLost bool
 }
-
-const (
-	// guardRecheck is how often Host.MayFire is checked while it returns false.
-	guardRecheck = 20 * time.Millisecond
-)
 
 func (c Config) withDefaults() Config {
 	set(&c.Horizon, time.Minute)

@@ -4,23 +4,27 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
-	"maps"
 	"math"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tick"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
 // Dispatcher assigns the executions of the shards that one node leads to waiting polls. It holds the lock, connects the
-// components described in the package comment, and runs the planner. Its methods are safe for concurrent use.
+// parts described in the package comment, and runs the planner. Its methods are safe for concurrent use.
 type Dispatcher struct {
 	cfg  Config
 	host Host
-	log  *slog.Logger
 
 	// wakePlanner and wakeLoader have a capacity of one; see signal.
 	wakePlanner chan struct{}
@@ -29,17 +33,12 @@ type Dispatcher struct {
 	// mu guards the fields below and everything that they refer to.
 	mu sync.Mutex
 
-	shards   shardSet
-	queues   queueTable
-	fair     fairQueue
-	limiter  limiter
-	budget   memoryBudget
-	ready    readyIndex
-	timers   timerIndex
-	interest interestTable
-	leases   leaseIndex
-	polls    pollTable
-	loader   loader
+	shards shardSet
+	timers timerIndex
+	ready  *ready.Index
+	leases *leases.Index
+	polls  *polls.Table
+	loader loader
 
 	piggybacked piggybacked
 	counts      Counters
@@ -49,6 +48,43 @@ type Dispatcher struct {
 	stopped bool
 }
 
+// shardSet holds the shards that this node leads.
+type shardSet struct {
+	byID map[uint32]*shard
+	// led holds the same shards, sorted by id.
+	led []*shard
+}
+
+// shard is the dispatcher's state for one term as the leader of one shard.
+type shard struct {
+	id   uint32
+	term uint64
+	// dropped means that the leadership has ended. Callbacks and loads that are still running check it.
+	dropped bool
+	// ready means that the shard is loaded and can have rounds.
+	ready bool
+	// ambiguous means that a round's outcome is unknown because the leadership is ending.
+	ambiguous bool
+
+	// Each part has its own state for the shard.
+	timers  *timers.Index
+	index   *ready.Shard
+	permits *permits.Shard
+	leases  *leases.Shard
+
+	// loadingTimers means that the loader has been asked for more timers.
+	loadingTimers bool
+	// lowWaterMS is that of the last entry's effects, and deferredAt is when an advance last recorded a backlog.
+	lowWaterMS int64
+	deferredAt time.Time
+	// round is the round in flight, or nil.
+	round *round
+	// backoffUntil is the earliest time for the next round, after a rejected round or one that came too early.
+	backoffUntil time.Time
+}
+
+func compareShard(sh *shard, id uint32) int { return cmp.Compare(sh.id, id) }
+
 // New returns a dispatcher that leads no shards. It does no work until Run is called.
 func New(cfg Config, host Host) (*Dispatcher, error) {
 	if err := cfg.Validate(); err != nil {
@@ -56,59 +92,20 @@ func New(cfg Config, host Host) (*Dispatcher, error) {
 	}
 	cfg = cfg.withDefaults()
 	d := &Dispatcher{
-		cfg: cfg, host: host, log: cfg.Logger,
+		cfg: cfg, host: host, shards: shardSet{byID: map[uint32]*shard{}},
 		wakePlanner: make(chan struct{}, 1), wakeLoader: make(chan struct{}, 1),
 	}
-	d.connect(host)
+	wakePlanner := func() { signal(d.wakePlanner) }
+	d.ready = ready.New(ready.Config{
+		MaxReady: cfg.MaxReady, NowMS: host.Now, Clock: cfg.Clock, ClockStands: cfg.ClockStands,
+		WakePlanner: wakePlanner, WakeLoader: func() { signal(d.wakeLoader) }, Logger: cfg.Logger, LosesKeys: cfg.Faults.ReadyKeysLost,
+	})
+	d.leases = leases.New(host.ShardOf, wakePlanner)
+	d.polls = polls.New(d.ready, d.leases, wakePlanner)
+	ticker := tick.Ticker{TickMS: cfg.Tick.Milliseconds(), SlowMS: cfg.SlowTick.Milliseconds()}
+	d.timers = timerIndex{cfg: &d.cfg, shards: &d.shards, ready: d.ready, ticker: ticker}
+	d.loader = loader{cfg: &d.cfg, host: host, mu: &d.mu, wakePlanner: d.wakePlanner, ready: d.ready, timers: &d.timers, polls: d.polls}
 	return d, nil
-}
-
-// connect initializes the components and gives each one its dependencies.
-func (d *Dispatcher) connect(host Host) {
-	d.shards = shardSet{
-		byID: map[uint32]*shard{},
-	}
-	d.queues = queueTable{
-		fair:   &d.fair,
-		byName: map[string]*queue{},
-	}
-	d.fair = fairQueue{
-		host:  host,
-		mixes: mixes{byKey: map[string]*mix{}},
-	}
-	d.limiter = limiter{
-		cfg: &d.cfg, host: host,
-		shards: &d.shards, queues: &d.queues, fair: &d.fair,
-		reserved: map[string]reservation{},
-	}
-	d.budget = memoryBudget{
-		cfg: &d.cfg,
-	}
-	d.ready = readyIndex{
-		cfg: &d.cfg, log: d.log, counts: &d.counts, wakePlanner: d.wakePlanner, wakeLoader: d.wakeLoader,
-		shards: &d.shards, queues: &d.queues, fair: &d.fair, limiter: &d.limiter, budget: &d.budget, interest: &d.interest,
-	}
-	d.timers = timerIndex{
-		cfg:    &d.cfg,
-		shards: &d.shards, ready: &d.ready,
-	}
-	d.interest = interestTable{
-		wakePlanner: d.wakePlanner,
-		peers:       map[string]*peer{}, outbox: outbox{wanted: map[string]struct{}{}},
-	}
-	d.leases = leaseIndex{
-		host: host, counts: &d.counts, wakePlanner: d.wakePlanner,
-		shards: &d.shards,
-	}
-	d.polls = pollTable{
-		cfg: &d.cfg, counts: &d.counts,
-		queues: &d.queues, fair: &d.fair, interest: &d.interest, leases: &d.leases,
-		byClaim: map[string]*poll{},
-	}
-	d.loader = loader{
-		cfg: &d.cfg, host: host, log: d.log, mu: &d.mu, counts: &d.counts, wakePlanner: d.wakePlanner,
-		shards: &d.shards, budget: &d.budget, ready: &d.ready, timers: &d.timers, interest: &d.interest, leases: &d.leases, polls: &d.polls,
-	}
 }
 
 // Run runs the planner and the loader until ctx is done or a shard's rows cannot be read. It returns the error, on
@@ -127,8 +124,8 @@ func (d *Dispatcher) Takeover(id uint32, term uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.drop(id)
-	sh := newShard(id, term, now, d.cfg.Clock())
-	d.leases.inherit(sh)
+	sh := &shard{id: id, term: term, timers: timers.NewIndex(now, d.cfg.Clock()), permits: permits.NewShard()}
+	sh.index, sh.leases = d.ready.AddShard(id, sh.timers, sh.permits), d.leases.AddShard(id, term, sh.permits)
 	d.shards.byID[id] = sh
 	at, _ := slices.BinarySearchFunc(d.shards.led, id, compareShard)
 	d.shards.led = slices.Insert(d.shards.led, at, sh)
@@ -144,13 +141,13 @@ func (d *Dispatcher) StepDown(id uint32) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if sh := d.shards.byID[id]; sh != nil && split != nil {
-		d.leases.sealed(sh, split)
+		d.leases.Sealed(sh.leases, split)
 	}
 	d.drop(id)
 	signal(d.wakePlanner)
 }
 
-// drop discards a shard's state. The callbacks of a round in flight still return its reservations. The caller must hold the lock.
+// drop discards a shard's state. The callbacks of a round in flight still return its reservations.
 func (d *Dispatcher) drop(id uint32) {
 	sh := d.shards.byID[id]
 	if sh == nil {
@@ -161,9 +158,8 @@ func (d *Dispatcher) drop(id uint32) {
 	if at, ok := slices.BinarySearchFunc(d.shards.led, id, compareShard); ok {
 		d.shards.led = slices.Delete(d.shards.led, at, at+1)
 	}
-	for _, sq := range sh.inOrder() {
-		d.ready.removeQueue(sq)
-	}
+	d.ready.DropShard(sh.index)
+	d.leases.DropShard(sh.leases)
 	d.timers.setLimits()
 }
 
@@ -179,18 +175,18 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 	}
 	wake := d.timers.applied(sh, effects, nowMS)
 	for _, key := range effects.Unready {
-		d.ready.readyRemoved(sh, key)
+		d.ready.Remove(sh.index, key)
 	}
 	for i := range effects.Ended {
-		sh.endLease(&effects.Ended[i])
-		d.ready.leaseEnded(sh, &effects.Ended[i])
+		sh.leases.End(&effects.Ended[i])
+		d.ready.LeaseEnded(sh.index, &effects.Ended[i])
 	}
-	d.ready.applyPermits(sh, effects)
+	d.ready.ApplyPermits(sh.index, effects, nowMS)
 	if effects.SettingsChanged && !slices.Contains(d.loader.pending.settings, sh) {
 		d.loader.pending.settings = append(d.loader.pending.settings, sh)
 		signal(d.wakeLoader)
 	}
-	if wake || len(effects.Ready) > 0 && len(d.queues.hot)+len(d.interest.outbox.hintPending) > 0 {
+	if wake || len(effects.Ready) > 0 && d.polls.NeedsPlan() {
 		signal(d.wakePlanner)
 	}
 }
@@ -201,9 +197,7 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 func (d *Dispatcher) Stop() {
 	d.mu.Lock()
 	d.stopped = true
-	for _, p := range slices.SortedFunc(maps.Values(d.polls.byClaim), func(a, b *poll) int { return cmp.Compare(a.seq, b.seq) }) {
-		d.polls.close(p)
-	}
+	d.polls.CloseAll(d.cfg.Clock())
 	waiting := d.piggybacked.take()
 	d.mu.Unlock()
 	d.propose(waiting)
@@ -225,11 +219,11 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 	nextMS = math.MaxInt64
 	for _, id := range shards {
 		sh := d.shards.byID[id]
-		if sh == nil || !sh.ready || sh.round != nil || len(sh.releases) > 0 {
+		if sh == nil || !sh.ready || sh.round != nil || sh.leases.HasReleases() {
 			return 0, nil, false
 		}
-		if len(d.polls.byClaim) > 0 {
-			nextMS = min(nextMS, sh.limits.nextMS)
+		if d.polls.Len() > 0 {
+			nextMS = min(nextMS, sh.index.NextByRate())
 		}
 		switch t := sh.timers; {
 		case t.Due() > 0 || sh.loadingTimers || t.IsBehind(d.timers.plannedMS):
@@ -239,8 +233,7 @@ func (d *Dispatcher) Quiet(shards []uint32) (nextMS int64, unknown []uint32, qui
 		}
 		nextMS = min(nextMS, sh.timers.NextMS())
 	}
-	quiet = !slices.ContainsFunc(d.queues.hot, func(q *queue) bool { return len(q.offers) > 0 && q.waitList.Len() > 0 })
-	return nextMS, unknown, quiet
+	return nextMS, unknown, !d.polls.CanMatch()
 }
 
 // NextByRate returns a lower bound on when work that is throttled by a rate may start. No timer exists for that time.
@@ -250,7 +243,7 @@ func (d *Dispatcher) NextByRate() (nextMS int64) {
 	defer d.mu.Unlock()
 	nextMS = math.MaxInt64
 	for _, sh := range d.shards.led {
-		nextMS = min(nextMS, sh.limits.nextMS)
+		nextMS = min(nextMS, sh.index.NextByRate())
 	}
 	return nextMS
 }
@@ -260,12 +253,7 @@ func (d *Dispatcher) NextByRate() (nextMS int64) {
 func (d *Dispatcher) MayOfferMore() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for lvl := range d.ready.allLevels() {
-		if l := &lvl.sq.shard.limits; lvl.loading || lvl.queued && !d.budget.full() || l.changed && len(l.queues)+len(l.tenants) > 0 {
-			return true
-		}
-	}
-	return len(d.loader.pending.settings) > 0 || d.loader.pending.loadingSettings
+	return d.ready.MayOfferMore() || len(d.loader.pending.settings) > 0 || d.loader.pending.loadingSettings
 }
 
 // Ready returns nil if every shard led here is loaded, and otherwise an error that names one that is not.
@@ -286,6 +274,23 @@ func (d *Dispatcher) ShardReady(id uint32) bool {
 	defer d.mu.Unlock()
 	sh := d.shards.byID[id]
 	return sh != nil && sh.ready
+}
+
+// SetBusy sets whether the node's bottleneck is CPU, rather than its disk or its peers. The value holds until the next
+// call.
+func (d *Dispatcher) SetBusy(busy bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.busy = busy
+}
+
+// Wants returns the demand of every shard led here for each limit that throttles at least one of them. It returns nil
+// if all have enough permits. Calling it also advances the time slices by which leaders alternate.
+func (d *Dispatcher) Wants() (wants []Want) {
+	now := d.cfg.Clock()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.ready.Wants(now)
 }
 
 // signal wakes the goroutine that receives from ch, without blocking. Signals sent before it wakes are coalesced.

@@ -8,46 +8,28 @@
 // decides whether they take effect. Stale state can therefore delay an execution or change the order, but cannot lease
 // one that must not run. A shard's state is rebuilt from storage at takeover and discarded at step-down.
 //
-// # Terms
+// # Parts
 //
-//   - A ready key is the storage key of an execution that is waiting for a worker.
-//   - A priority level, or level, holds the ready executions of one queue and priority in one shard. Its rank is 0 for
-//     the highest priority (9) and 9 for the lowest.
-//   - A flow holds a level's executions of one tenant and fairness key.
-//   - A class is anything that fair queueing schedules: a queue, priority, tenant or fairness key.
-//   - A pick is the selection of one ready execution for a poll. A class that has had fewer picks than its share has a
-//     deficit.
-//   - Work is offered if its key is in memory and no limit throttles it.
-//   - Permits are a shard's share of a cluster-wide concurrency or rate limit. One shard, the limit's coordinator,
-//     grants them.
+// This package has the lock, the planner and the loader. The decisions are made under internal, where imports point down this list:
 //
-// # Components
-//
-// The state is divided among types that do not refer to the Dispatcher. Dispatcher.connect shows their dependencies.
-//
-//   - readyIndex caches the next ready keys, within the bounds that memoryBudget sets.
-//   - fairQueue decides which class is picked next.
-//   - limiter throttles work that a limit does not allow to start, and computes the demand for permits.
-//   - timerIndex tracks the timers that are due or will be soon.
-//   - pollTable holds the waiting polls, and leaseIndex the active leases of each claim.
-//   - interestTable tracks the polls that are waiting on other nodes.
-//   - queueTable and shardSet hold the per-queue and per-shard state on which the others work.
-//   - loader fills the indexes from storage. It also finds the timers that a deferral must not delay; see deferral.go.
+//   - polls holds the waiting polls and the interest of other nodes, and matches polls with work.
+//   - ready caches the executions that are next in line, withholds those that a limit throttles, and picks among the rest.
+//   - leases finds the active leases of a claim, and queues undelivered ones for release.
+//   - timers mirrors a shard's first timers, and tick decides when they count as due.
+//   - fair orders queues, priorities, tenants and fairness keys, and tally counts their executions.
+//   - permits mirrors a shard's share of each limit, and obtains more.
+//   - timing is the table of fixed durations.
 //
 // # How a poll is filled
 //
-// Each pass of the planner is a plan, and the commands that a plan proposes to one shard are a round. A round may
-// release undelivered leases, claim ready executions, and advance the shard's clock, which fires due timers and can lease
-// their executions directly. A shard has at most one round in flight, so under load work accumulates into larger rounds. At
-// moderate load, ticks have the same effect; see tick.go and Dispatcher.Piggyback.
+// A due job enters the ready index under the key that its ready row would have, so fair queueing picks every lease. A claim that
+// picks a timer leases the job without writing that row. Package timers decides when the jobs that no claim picks become ready.
 //
-// A node plans just before it cuts log entries, and puts each round at the end of its entry. Every entry can therefore have a round,
-// which shares its commit with completions and creates and can lease the jobs just created; see expect.go.
+// Each pass of the planner is a plan, and the commands that a plan proposes to one shard are a round: releases, claims, and an advance
+// that fires unpicked timers. A shard has at most one round in flight, so under load work accumulates into larger rounds.
 //
-// A saturated node leases as many executions directly as fairness allows; see congestion.go, deferral.go and bypass.go.
-//
-// Before a round is proposed, the leases that it may grant are reserved in each poll, and the reservation is cancelled
-// when the result arrives. A poll thus never gets more leases than it requested.
+// A node plans just before it cuts log entries, and puts each round at the end of its entry. The round then shares its commit with
+// completions and creates, and can lease the jobs just created; see expect.go.
 //
 // # Other nodes
 //
@@ -64,9 +46,9 @@
 // of proposals run on the replica loop too; they update memory, wake the planner and the loader, and never block. Poll blocks its
 // caller's goroutine.
 //
-// One lock, Dispatcher.mu, guards all components. Code that holds it does not take another lock, read rows or propose
-// commands, and touches at most a few thousand entries. A function whose comment ends in "Locked." must be called with
-// the lock held.
+// One lock, Dispatcher.mu, guards all parts. Code that holds it does not take another lock, read rows or propose
+// commands, and touches at most a few thousand entries. Exported methods, loads and the callbacks of proposals take it.
+// Other functions expect it to be held, unless they take it themselves or say otherwise.
 //
 // A deterministic simulation can drive a dispatcher from a single goroutine. It sets Config.Clock, calls PlanEntries, Load and
 // Woken instead of Run, and calls Begin instead of Poll.

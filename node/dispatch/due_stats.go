@@ -35,10 +35,7 @@ func (r dueReporter) TimersOf(tenant string) (n int64) {
 func (r dueReporter) OldestTimers() map[string]int64 {
 	oldest, nowMS := map[string]int64{}, r.d.host.Now()
 	r.eachShard(func(sh *shard) {
-		skip := func(tenant string) bool {
-			return sh.settings.pausedTenants[tenant] || sh.limitsOf(tenantLimit(tenant)) != nil
-		}
-		for queue, waited := range sh.timers.LongestWaits(r.d.cfg.Clock(), skip) {
+		for queue, waited := range sh.timers.LongestWaits(r.d.cfg.Clock(), sh.index.IsRestricted) {
 			oldest[queue] = min(cmp.Or(oldest[queue], nowMS), nowMS-waited.Milliseconds())
 		}
 	})
@@ -48,46 +45,10 @@ func (r dueReporter) OldestTimers() map[string]int64 {
 func (r dueReporter) Late() (all backlog.Late) {
 	nowMS := r.d.host.Now()
 	r.eachShard(func(sh *shard) {
-		late, now := backlog.Late{}, r.d.cfg.Clock()
-		for name, sq := range sh.queues {
-			if r.d.demandOf(name, now) == timers.Saturated && sq.mask != 0 && now.Sub(sq.queue.throttledAt) > timing.Overdue {
-				late.Add(sq.late(nowMS - timing.Overdue.Milliseconds()))
-			}
-		}
+		now := r.d.cfg.Clock()
+		late := sh.index.Late(nowMS, now, func(queue string) bool { return r.d.demandOf(queue, now) == timers.Saturated })
 		sh.timers.AddLate(&late, nowMS, now, timing.Overdue)
 		all.Add(late)
 	})
 	return all
-}
-
-// late returns the queue's backlog if it began before sinceMS, without the tenants and keys that are paused or have been throttled since.
-// The caller must hold the lock.
-func (sq *shardQueue) late(sinceMS int64) backlog.Late {
-	sh, late, excluded := sq.shard, backlog.Late{OldestMS: sinceMS}, map[Party]bool{}
-	for tenant := range sh.settings.pausedTenants {
-		excluded[Party{Tenant: tenant, Queue: sq.queue.name}] = true
-	}
-	for _, lvl := range sq.levels {
-		if lvl == nil {
-			continue
-		}
-		late.Jobs += lvl.depth
-		for _, f := range lvl.flows {
-			switch t := f.tenant; {
-			case t.throttledMS > sinceMS || sh.limits.tenants[t] != nil:
-				excluded[Party{Tenant: t.name, Queue: sq.queue.name}] = true
-			case f.throttledMS > sinceMS || sh.limits.flows[f] != nil:
-				excluded[Party{t.name, sq.queue.name, f.fairnessKey(lvl)}] = true
-			case len(f.items) > 0:
-				late.OldestMS = min(late.OldestMS, f.items[0].dueMS())
-			}
-		}
-	}
-	for p := range excluded {
-		late.Jobs -= sh.waiting.of[p] + sh.waiting.byQueue.of[p] // only one of them has it
-	}
-	if late.Jobs <= 0 || late.OldestMS == sinceMS {
-		return backlog.Late{}
-	}
-	return late
 }

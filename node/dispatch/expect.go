@@ -22,12 +22,12 @@ type expected struct {
 // expect adds the due jobs that the shard's next entry creates, if a poll is waiting for their queue and the entry has room to lease them.
 func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 	d := pl.d
-	if len(next) == 0 || d.stopped || !sh.picksTimers() || !pl.canOpen(sh) {
+	if len(next) == 0 || d.stopped || !sh.index.PicksTimers() || !pl.canOpen(sh) {
 		return
 	}
 	var jobs []*storagev1.CreateJob
 	for job := range dueJobs(next, pl.nowMS) {
-		if q := d.queues.byName[job.Template.GetQueue()]; q != nil && q.waitList.Len() > 0 {
+		if d.polls.IsWaiting(job.Template.GetQueue()) {
 			jobs = append(jobs, job)
 		}
 	}
@@ -39,18 +39,18 @@ func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 		return
 	}
 	// Earlier jobs must not be overtaken while they wait for their tick.
-	d.timers.ticker.hurry(pl.nowMS)
-	if d.timers.noticeDue(pl.nowMS, pl.now); !sh.timers.HasAdmittedAll(pl.nowMS) {
+	d.timers.ticker.Hurry(pl.nowMS)
+	if d.timers.noticeDue(pl.nowMS, pl.Now); !sh.timers.HasAdmittedAll(pl.nowMS) {
 		return
 	}
 	for _, job := range jobs {
 		atMS := cmp.Or(job.Schedule.GetAtMs(), pl.nowMS)
-		if t := timers.NewAt(fsm.JobKey(job.Tenant, job.JobId), atMS, fsm.NewJobWork(job, atMS)); sh.timers.Expect(t, pl.now) {
+		if t := timers.NewAt(fsm.JobKey(job.Tenant, job.JobId), atMS, fsm.NewJobWork(job, atMS)); sh.timers.Expect(t, pl.Now) {
 			pl.expected = append(pl.expected, expected{sh, t})
 		}
 	}
-	d.timers.admit(sh)
-	d.piggybacked.expectedAt = pl.now
+	d.ready.Admit(sh.index)
+	d.piggybacked.expectedAt = pl.Now
 }
 
 // forgetExpected undoes expect.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,9 +19,9 @@ func TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack(t *testing.T) {
 	cancel()
 	for range 20 { // what a call notices first, its end or the leases, is chance
 		for _, retryGone := range []bool{false, true} {
-			m := newModel(t, 1)
+			m := newFixture(t)
 			req := PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute}
-			var p *poll
+			var p *polls.Poll
 			m.d.mu.Lock()
 			for range 2 {
 				var err error
@@ -28,12 +29,12 @@ func TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m.d.polls.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
+			m.d.polls.Credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}}, time.Now())
 			m.d.mu.Unlock()
 			if got, err := m.d.wait(gone, p, &req); len(got) != 0 || !errors.Is(err, context.Canceled) {
 				t.Fatalf("the call that is gone got %v, %v", got, err)
 			}
-			if n := len(m.sh.releases); n != 0 {
+			if n := len(m.sh.takeReleases()); n != 0 {
 				t.Fatalf("%d leases were given back that the retry has", n)
 			}
 			ctx, leases, released := t.Context(), 1, 0
@@ -44,7 +45,7 @@ func TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack(t *testing.T) {
 			if len(got) != leases || !errors.Is(err, ctx.Err()) {
 				t.Fatalf("the retry, gone %v, got %v, %v", retryGone, got, err)
 			}
-			if n := len(m.sh.releases); n != released {
+			if n := len(m.sh.takeReleases()); n != released {
 				t.Fatalf("%d leases were given back, want %d", n, released)
 			}
 		}
@@ -62,7 +63,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 		"waited along":  {joins: true},
 		"retried later": {retries: true},
 	} {
-		m := newModel(t, 1)
+		m := newFixture(t)
 		req := PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute}
 		m.d.mu.Lock()
 		p, err := m.d.enter(&req, 0, true)
@@ -72,8 +73,8 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m.sh.addLease(&storagev1.Execution{ClaimId: "c", Fencing: 1})
-		m.d.polls.credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}})
+		m.sh.leases.Add(&storagev1.Execution{ClaimId: "c", Fencing: 1})
+		m.d.polls.Credit(p, 0, 0, []*storagev1.Execution{{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}}, time.Now())
 		m.d.mu.Unlock()
 		got, err := m.d.wait(t.Context(), p, &req)
 		if err != nil || len(got) != 1 {
@@ -81,25 +82,25 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 		}
 		if c.retries {
 			m.d.mu.Lock()
-			m.d.leases.markShared("c")
+			m.d.leases.MarkShared("c")
 			m.d.mu.Unlock()
 		}
 		m.d.Release(got)
-		if n := len(m.sh.releases); n != c.released {
+		if n := len(m.sh.takeReleases()); n != c.released {
 			t.Errorf("%s: %d leases given back, want %d", name, n, c.released)
 		}
 		m.d.mu.Lock()
-		m.sh.endLease(&fsm.LeaseRef{ClaimID: "c", Fencing: 1})
-		if len(m.sh.shared) != 0 {
+		m.sh.leases.End(&fsm.LeaseRef{ClaimID: "c", Fencing: 1})
+		if m.d.leases.Release(got); len(m.sh.takeReleases()) != 1 {
 			t.Errorf("%s: the claim is remembered beyond its leases", name)
 		}
 		m.d.mu.Unlock()
 	}
 }
 
-// leasedRows is a model with rows of leases.
+// leasedRows is a fixture with rows of leases.
 type leasedRows struct {
-	*model
+	*fixture
 	rows map[string][]byte
 }
 
@@ -121,10 +122,10 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 		"it has room":       {most: 3, got: []uint64{1}, released: []uint64{2}},
 		"it has all it may": {most: 2, got: []uint64{1}, released: []uint64{2}},
 	} {
-		m := newModel(t, 1)
+		m := newFixture(t)
 		d := m.d
 		l := leasedRows{m, map[string][]byte{}}
-		d.leases.host = l
+		d.loader.host = l
 		leases := []*storagev1.Execution{
 			{Tenant: "t", JobId: "a", ClaimId: "c", Fencing: 1}, {Tenant: "t", JobId: "b", ClaimId: "c", Fencing: 2},
 		}
@@ -140,23 +141,24 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d.polls.reserve(p, 1, 0)
-		d.polls.credit(p, 0, 0, leases[:1])
+		d.polls.Reserve(p, 1, 0, time.Now())
+		d.polls.Credit(p, 0, 0, leases[:1], time.Now())
 		d.mu.Unlock()
 		d.StepDown(0)
 		d.Takeover(0, 2)
 		sh := d.shards.byID[0]
 		for _, e := range leases {
-			sh.addLease(e)
+			sh.leases.Add(e)
 		}
 		if err := d.loader.adopt(sh); err != nil {
 			t.Fatal(err)
 		}
 		var got, released []uint64
-		for _, e := range p.got {
+		granted, _ := p.Result()
+		for _, e := range granted {
 			got = append(got, e.Fencing)
 		}
-		for _, r := range sh.releases {
+		for _, r := range sh.takeReleases() {
 			released = append(released, r.Fencing)
 		}
 		if !slices.Equal(got, c.got) || !slices.Equal(released, c.released) {

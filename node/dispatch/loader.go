@@ -4,44 +4,37 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"math"
+	"slices"
 	"sync"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-const (
-	// loadChunk is the most rows that the loader stores in one critical section.
-	loadChunk = 1024
-	// longRun is the number of consecutive level loads after which a waiting timer load goes first.
-	longRun = 8
-)
+// longRun is the number of consecutive level loads after which a waiting timer load goes first.
+const longRun = 8
 
-// loader reads settings, leases, timers and ready keys from storage into the other components. It runs on one
-// goroutine, reads without the lock, and takes the lock to store what it has read. Its state is guarded by
-// Dispatcher.mu.
+// loader reads settings, leases, timers and ready keys from storage into the other parts. It runs on one
+// goroutine, reads without the lock, and takes the lock to store what it has read.
 type loader struct {
 	cfg         *Config
 	host        Host
-	log         *slog.Logger
 	mu          *sync.Mutex
-	counts      *Counters
 	wakePlanner chan struct{}
-	shards      *shardSet
-	budget      *memoryBudget
-	ready       *readyIndex
+	ready       *ready.Index
 	timers      *timerIndex
-	interest    *interestTable
-	leases      *leaseIndex
-	polls       *pollTable
+	polls       *polls.Table
 
-	pending pendingLoads
+	pending       pendingLoads
+	timerRowsRead uint64
 }
 
 // pendingLoads holds the shards that wait for the loader, in one FIFO list for each kind of load. Levels wait in
-// readyIndex.toLoad. Guarded by Dispatcher.mu.
+// the ready index.
 type pendingLoads struct {
 	takeovers []*shard
 	settings  []*shard
@@ -87,20 +80,20 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		sh := shift(&j.settings)
 		j.loadingSettings = true
 		return func(context.Context) error { return ld.loadSettings(sh) }
-	case len(j.timers) > 0 && (j.run >= longRun || len(ld.ready.toLoad) == 0 || ld.budget.full()):
+	case len(j.timers) > 0 && (j.run >= longRun || !ld.ready.HasLoads()):
 		j.run = 0
 		sh := shift(&j.timers)
 		return func(context.Context) error { return ld.loadTimers(sh) }
-	case len(ld.ready.toLoad) > 0 && (!ld.budget.full() || ld.ready.retire()):
+	}
+	if lvl := ld.ready.NextLoad(); lvl != nil {
 		j.run++
-		lvl := shift(&ld.ready.toLoad)
 		return func(context.Context) error { return ld.loadLevel(lvl) }
-	case len(j.censuses) > 0:
+	}
+	if len(j.censuses) > 0 {
 		sh := shift(&j.censuses)
 		return func(context.Context) error { return ld.stepCensus(sh) }
-	default:
-		return nil
 	}
+	return nil
 }
 
 func shift[T any](list *[]T) T {
@@ -117,7 +110,7 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 	if ld.isDropped(sh) {
 		return nil
 	}
-	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.loadTimers, ld.discover, ld.stepCensus} {
+	for _, load := range []func(*shard) error{ld.loadSettings, ld.loadLeases, ld.adopt, ld.loadTimers, ld.discover, ld.stepCensus} {
 		if err := load(sh); err != nil {
 			return err
 		}
@@ -134,12 +127,10 @@ func (ld *loader) loadShard(ctx context.Context, sh *shard) error {
 		return nil
 	}
 	sh.ready = true
-	for _, sq := range sh.inOrder() {
-		ld.interest.markChanged(sq.queue)
-	}
+	sh.index.Serve()
 	signal(ld.wakePlanner)
-	ld.log.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.Scheduled(),
-		"leases", sh.leases, "took", ld.cfg.Clock().Sub(began))
+	ld.cfg.Logger.Debug("shard loaded", "shard", sh.id, "term", sh.term, "timers", sh.timers.Scheduled(),
+		"leases", sh.leases.Len(), "took", ld.cfg.Clock().Sub(began))
 	return nil
 }
 
@@ -149,85 +140,7 @@ func (ld *loader) isDropped(sh *shard) bool {
 	return sh.dropped
 }
 
-// loadSettings reads and applies the settings of queues and tenants.
-func (ld *loader) loadSettings(sh *shard) error {
-	rows := ld.host.Rows(sh.id)
-	loaded := settings{
-		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, shares: map[string]Shares{}, weights: map[string]uint32{},
-		limits: map[limitName]*storagev1.Limits{}, ruleTenants: map[string]bool{},
-		level: storedMeta(rows).GetLevel(),
-	}
-	var err error
-	scanSettings(rows, fsm.QueueKey(""), func(value []byte) {
-		var s storagev1.QueueSettings
-		if e := s.UnmarshalVT(value); e != nil {
-			err = e
-			return
-		}
-		if fsm.QueuePaused(&s) {
-			loaded.pausedQueues[s.Name] = true
-		}
-		if shares, ok := sharesFrom(s.Shares); ok && !s.Deleted {
-			loaded.shares[s.Name] = shares
-		}
-		if l := fsm.QueueLimits(&s); l != nil {
-			loaded.limits[queueLimit(s.Name)] = l
-		}
-	})
-	scanSettings(rows, fsm.TenantKey(""), func(value []byte) {
-		var s storagev1.TenantSettings
-		if e := s.UnmarshalVT(value); e != nil {
-			err = e
-			return
-		}
-		if fsm.TenantPaused(&s) {
-			loaded.pausedTenants[s.Name] = true
-		}
-		if s.Weight > 1 && !s.Deleted {
-			loaded.weights[s.Name] = s.Weight
-		}
-		if l := fsm.TenantLimits(&s); l != nil {
-			loaded.limits[tenantLimit(s.Name)] = l
-		}
-	})
-	scanSettings(rows, fsm.PauseRuleKey(""), func(value []byte) {
-		var r storagev1.PauseRule
-		if err = cmp.Or(err, r.UnmarshalVT(value)); !r.Deleted && !r.Pause.GetOver() {
-			loaded.ruleTenants[r.Tenant] = true
-		}
-	})
-	permits, buckets := readPermits(rows)
-	if err == nil {
-		err = rows.Err()
-	}
-	if err != nil {
-		return fmt.Errorf("load settings of shard %d: %w", sh.id, err)
-	}
-	ld.mu.Lock()
-	defer ld.mu.Unlock()
-	ld.pending.loadingSettings = false
-	if !sh.dropped {
-		limited := len(loaded.limits)+len(sh.settings.limits) > 0
-		ld.ready.setSettings(sh, loaded)
-		ld.timers.setLimits()
-		if limited {
-			ld.ready.setLimits(sh, permits, buckets)
-		}
-		signal(ld.wakePlanner)
-	}
-	return nil
-}
-
-// scanSettings calls fn for each settings row of one kind. unnamed is that kind's key for the empty name.
-func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
-	prefix := unnamed[:len(unnamed)-1]
-	rows.Scan(prefix, fsm.PrefixEnd(prefix), func(_, value []byte) bool {
-		fn(value)
-		return true
-	})
-}
-
-// requestTimers queues the shard if it has timers to read or to admit, and reports whether it did. The caller must hold the lock.
+// requestTimers queues the shard if it has timers to read or to admit, and reports whether it did.
 func (ld *loader) requestTimers(sh *shard, nowMS int64) bool {
 	if sh.loadingTimers || sh.timers.NextLoadMS() > nowMS && sh.timers.Arrived() == nil {
 		return false
@@ -252,13 +165,13 @@ func (ld *loader) loadTimers(sh *shard) error {
 		}
 		rows.Together(func() { err = load.Read(rows, fromMS) })
 		ld.mu.Lock()
-		if err = cmp.Or(err, rows.Err()); err != nil {
-			return fmt.Errorf("load timers of shard %d: %w", sh.id, err)
+		if err = readError("timers", sh.id, rows, err); err != nil {
+			return err
 		}
-		ld.counts.TimerRowsRead += uint64(sh.timers.EndLoad())
+		ld.timerRowsRead += uint64(sh.timers.EndLoad())
 	}
 	if sh.loadingTimers = false; sh.ready {
-		ld.timers.notice(sh, nowMS, ld.cfg.Clock())
+		ld.timers.notice(sh, ld.timers.ticker.DueMS(nowMS), ld.cfg.Clock())
 		ld.requestTimers(sh, nowMS)
 		signal(ld.wakePlanner)
 	}
@@ -282,113 +195,88 @@ func storedMeta(rows fsm.Reader) *storagev1.Meta {
 	return meta
 }
 
-// loadLeases rebuilds the index of active leases by claim id, and gives waiting polls the leases that they were granted
-// earlier.
-func (ld *loader) loadLeases(sh *shard) error {
-	var leases []*storagev1.Execution
-	var err error
+// readError returns err or the reader's error, with context, or nil if there is neither.
+func readError(what string, shard uint32, rows Rows, err error) error {
+	if err = cmp.Or(err, rows.Err()); err != nil {
+		return fmt.Errorf("load %s of shard %d: %w", what, shard, err)
+	}
+	return nil
+}
+
+// loadSettings reads and applies the settings of queues and tenants.
+func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
-	rows.Scan([]byte{fsm.KindLeased}, []byte{fsm.KindLeased + 1}, func(_, value []byte) bool {
-		var e storagev1.Execution
-		if err = e.UnmarshalVT(value); err != nil {
-			return false
-		}
-		leases = append(leases, &storagev1.Execution{
-			ClaimId: e.ClaimId, Fencing: e.Fencing, Tenant: e.Tenant, Kind: e.Kind,
-			Template: &storagev1.Template{Queue: e.Template.GetQueue(), FairnessKey: e.Template.GetFairnessKey(), Sequence: e.Template.GetSequence()},
-		})
-		return true
-	})
-	if err == nil {
-		err = rows.Err()
-	}
-	if err != nil {
-		return fmt.Errorf("load leases of shard %d: %w", sh.id, err)
-	}
-	for len(leases) > 0 {
-		n := min(len(leases), loadChunk)
-		ld.mu.Lock()
-		for _, l := range leases[:n] {
-			if _, ended := sh.loadingLeases[l.Fencing]; !ended {
-				sh.addLease(l)
-			}
-		}
-		ld.mu.Unlock()
-		leases = leases[n:]
+	loaded, err := ready.ReadSettings(rows, storedMeta(rows).GetLevel())
+	if err = readError("settings", sh.id, rows, err); err != nil {
+		return err
 	}
 	ld.mu.Lock()
-	sh.loadingLeases = nil
+	defer ld.mu.Unlock()
+	ld.pending.loadingSettings = false
+	if !sh.dropped {
+		ld.ready.SetSettings(sh.index, loaded)
+		ld.timers.setLimits()
+		signal(ld.wakePlanner)
+	}
+	return nil
+}
+
+// loadLeases rebuilds the index of active leases.
+func (ld *loader) loadLeases(sh *shard) error {
+	rows := ld.host.Rows(sh.id)
+	stored, err := leases.ReadAll(rows)
+	err = readError("leases", sh.id, rows, err)
+	for more := err == nil; more; more = len(stored) > 0 {
+		ld.mu.Lock()
+		stored = sh.leases.Load(stored)
+		ld.mu.Unlock()
+	}
+	return err
+}
+
+// adopt gives waiting polls the leases that a takeover found under their claim ids. An earlier leader granted those
+// leases, and its response may have been lost.
+func (ld *loader) adopt(sh *shard) error {
+	ld.mu.Lock()
+	var active []leases.Active
+	for p := range ld.polls.All() {
+		active = sh.leases.AppendActive(active, p.Request.ClaimID)
+	}
 	ld.mu.Unlock()
-	return ld.adopt(sh)
+	slices.SortFunc(active, func(a, b leases.Active) int { return cmp.Compare(a.ClaimID, b.ClaimID) })
+	for _, a := range active {
+		found, err := readLeases(ld.host, a)
+		if err != nil {
+			return err
+		}
+		ld.mu.Lock()
+		if p := ld.polls.Find(a.ClaimID); p != nil && !sh.dropped {
+			ld.polls.Adopt(p, sh.leases, found, ld.cfg.Clock())
+		}
+		ld.mu.Unlock()
+	}
+	return nil
 }
 
 // discover finds the levels that have rows in storage, seeking from one to the next.
 func (ld *loader) discover(sh *shard) error {
 	for done := false; !done; {
 		rows := ld.host.Rows(sh.id)
-		found, err := scanLevels(rows)
-		if err != nil {
-			return fmt.Errorf("discover ready executions of shard %d: %w", sh.id, err)
+		found, err := ready.Discover(rows)
+		if err = readError("ready executions", sh.id, rows, err); err != nil {
+			return err
 		}
 		ld.mu.Lock()
-		done = sh.dropped || ld.ready.addDiscovered(sh, found)
+		done = sh.dropped || ld.ready.AddDiscovered(sh.index, found)
 		ld.mu.Unlock()
 	}
 	return nil
 }
 
-// scanLevels returns one ready key of each level.
-func scanLevels(rows Rows) (found []fsm.ReadyRef, err error) {
-	end := []byte{fsm.KindReady + 1}
-	for at := []byte{fsm.KindReady}; at != nil; {
-		start := at
-		at = nil
-		rows.Scan(start, end, func(key, _ []byte) bool {
-			var ref fsm.ReadyRef
-			if ref, err = fsm.DecodeReady(key); err == nil {
-				found = append(found, ref)
-				at = fsm.PrefixEnd(fsm.ReadyPriorityPrefix(ref.Queue, ref.Priority))
-			}
-			return false
-		})
-	}
-	if err == nil {
-		err = rows.Err()
-	}
-	return found, err
-}
-
-// addDiscovered creates the levels that discover found. It returns false if too many executions became ready during the
-// scan, which must then be repeated. The caller must hold the lock.
-func (ix *readyIndex) addDiscovered(sh *shard, found []fsm.ReadyRef) bool {
-	for i := range found {
-		lvl := ix.levelFor(sh, found[i].Queue, found[i].Priority)
-		lvl.unloaded.add(lvl.prefix, lvl.loading)
-		sh.census = &census{from: []byte{fsm.KindReady}}
-	}
-	missed := sh.missed
-	sh.missed.list, sh.missed.over = nil, false
-	if missed.over {
-		return false
-	}
-	sh.discovered = true
-	for i := range missed.list {
-		ix.readyAdded(sh, missed.list[i])
-	}
-	return true
-}
-
 // loadLevels loads the shard's ready executions until no level needs more or memory is full.
 func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 	ld.mu.Lock()
-	var levels []*priorityLevel
-	for _, sq := range sh.inOrder() {
-		for _, lvl := range sq.levels {
-			if lvl != nil && lvl.unloaded.some {
-				levels = append(levels, lvl)
-			}
-		}
-	}
+	levels := slices.DeleteFunc(sh.index.Levels(), (*ready.Level).HasAllTenants)
 	ld.mu.Unlock()
 	for _, lvl := range levels {
 		for more := true; more; {
@@ -399,9 +287,46 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 				return err
 			}
 			ld.mu.Lock()
-			more = ld.budget.needsLoad(lvl) && !ld.budget.full()
+			more = ld.ready.CanLoad(lvl)
 			ld.mu.Unlock()
 		}
 	}
 	return nil
+}
+
+// loadLevel runs one scan of a level.
+func (ld *loader) loadLevel(lvl *ready.Level) (err error) {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	scan, ok := ld.ready.BeginScan(lvl)
+	if !ok {
+		return nil
+	}
+	ld.mu.Unlock()
+	rows := ld.host.Rows(lvl.Shard())
+	rows.Together(func() { err = scan.Read(rows, ld.mu) })
+	ld.mu.Lock()
+	if err = readError("ready executions", lvl.Shard(), rows, err); err == nil {
+		ld.ready.EndScan(scan)
+	}
+	return err
+}
+
+// stepCensus counts the next rows of the shard's census, if it has one, and queues the following step.
+func (ld *loader) stepCensus(sh *shard) error {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	count := sh.index.BeginCount()
+	if count == nil {
+		return nil
+	}
+	ld.mu.Unlock()
+	rows := ld.host.Rows(sh.id)
+	count.Read(rows)
+	ld.mu.Lock()
+	more, err := ld.ready.EndCount(sh.index, count)
+	if more {
+		ld.pending.censuses = append(ld.pending.censuses, sh)
+	}
+	return readError("ready executions", sh.id, rows, err)
 }

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -8,6 +9,7 @@ import (
 )
 
 func TestTheShardsOfANodeDivideWhatATakeoverCounts(t *testing.T) {
+	const minShardDepth, censusStep = 65_536, 2048
 	const backlog = minShardDepth + 1
 	keys := make([]string, backlog)
 	for i := range keys {
@@ -17,28 +19,43 @@ func TestTheShardsOfANodeDivideWhatATakeoverCounts(t *testing.T) {
 		}))
 	}
 	for led, want := range map[uint32]ShardBacklog{1: {Ready: backlog, Exact: true}, 17: {Ready: minShardDepth}} {
-		m := newModel(t, 1)
-		m.quiet, m.frozen = true, keys
-		m.d.loader.host = frozenRows{m}
-		for id := uint32(1); id < led; id++ {
+		m := newFixture(t)
+		m.keys = keys
+		for id := range led {
 			m.d.Takeover(id, 1)
 		}
 		m.d.loader.pending.takeovers = nil
-		if err := m.d.loader.loadShard(t.Context(), m.sh); err != nil {
+		if err := m.d.loader.loadShard(t.Context(), m.d.shards.byID[0]); err != nil {
 			t.Fatal(err)
 		}
 		if _, shards := m.d.Backlogs(); shards[0] != (ShardBacklog{Ready: censusStep}) {
 			t.Errorf("when dispatching begins, the shard reports %+v; want one step of the census", shards[0])
 		}
-		m.rest()
+		m.d.loadAll(t)
 		if _, shards := m.d.Backlogs(); shards[0] != want {
 			t.Errorf("one of %d shards reports %+v, want %+v", led, shards[0], want)
 		}
 	}
 }
 
-// frozenRows is a model that always shows its frozen rows.
-type frozenRows struct{ *model }
-
-func (f frozenRows) Rows(uint32) Rows   { return f }
-func (f frozenRows) Together(fn func()) { fn() }
+// A queue without workers fills memory: what becomes ready in another one is offered all the same, and what the first has is offered when a
+// worker comes.
+func TestAQueueWithoutWorkersKeepsNobodyOut(t *testing.T) {
+	m := newFixture(t)
+	for i := range 200 {
+		m.add(readyRef(t, "dead", "t", fmt.Sprint(i), fmt.Sprint(i)))
+	}
+	m.d.loadAll(t)
+	m.add(readyRef(t, "live", "t", "", "x"))
+	m.d.loadAll(t)
+	if m.d.Offers([]string{"live"}) == nil {
+		t.Errorf("nothing of queue live is offered; memory %d of %d", m.d.Stats().ReadyInMemory, m.d.cfg.MaxReady)
+	}
+	if _, err := m.d.enter(&PollRequest{ClaimID: "1", Queues: []string{"dead"}, Max: 1}, 0, true); err != nil {
+		t.Fatal(err)
+	}
+	m.d.loadAll(t)
+	if m.d.Offers([]string{"dead"}) == nil || m.d.polls.Len() != 1 {
+		t.Errorf("nothing of queue dead is offered to a poll without a wait; memory %d of %d", m.d.Stats().ReadyInMemory, m.d.cfg.MaxReady)
+	}
+}

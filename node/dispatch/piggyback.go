@@ -3,14 +3,12 @@ package dispatch
 import (
 	"slices"
 	"time"
-
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // maxPiggybacked bounds the commands that wait for the next entries.
 const maxPiggybacked = 1024
 
-// piggybacked holds commands that wait to share a commit with other work. Guarded by Dispatcher.mu.
+// piggybacked holds commands that wait to share a commit with other work.
 type piggybacked struct {
 	proposals []Proposal
 	// until is when they are proposed even if there has been no other entry.
@@ -39,47 +37,65 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p := &d.piggybacked
-	period := d.timers.period()
+	period := time.Duration(d.timers.ticker.PeriodMS()) * time.Millisecond
 	firesSoon := func(sh *shard) bool {
-		return sh.ready && (sh.timers.Due() > 0 || d.timers.tickOf(sh.timers.NextMS()) <= nowMS+period.Milliseconds())
+		return sh.ready && (sh.timers.Due() > 0 || d.timers.ticker.TickOf(sh.timers.NextMS()) <= nowMS+period.Milliseconds())
 	}
 	isUrgent := func(one Proposal) bool {
 		sh := d.shards.byID[one.Shard]
-		return sh == nil || !sh.ready || sh.runsLimitedWork() || slices.ContainsFunc(one.Command.GetCompletions().GetItems(), sh.isAwaited)
+		return sh == nil || !sh.ready || sh.permits.RunsLimitedWork() ||
+			slices.ContainsFunc(one.Command.GetCompletions().GetItems(), sh.leases.IsAwaited)
 	}
 	now := d.cfg.Clock()
 	commitsSoon := now.Sub(p.expectedAt) < d.cfg.Tick || slices.ContainsFunc(d.shards.led, firesSoon)
-	if d.stopped || d.cfg.ClockStands || len(p.proposals)+len(proposals) > maxPiggybacked ||
-		!commitsSoon || slices.ContainsFunc(proposals, isUrgent) {
+	return !d.cfg.ClockStands && commitsSoon && !slices.ContainsFunc(proposals, isUrgent) && d.hold(proposals, now.Add(period))
+}
+
+// hold keeps the proposals if there is room, and reports whether it did. The first ones set the deadline.
+func (d *Dispatcher) hold(proposals []Proposal, until time.Time) bool {
+	p := &d.piggybacked
+	if d.stopped || len(p.proposals)+len(proposals) > maxPiggybacked {
 		return false
 	}
 	if len(p.proposals) == 0 {
-		p.until = now.Add(period)
+		p.until = until
 		signal(d.wakePlanner)
 	}
 	p.proposals = append(p.proposals, proposals...)
 	return true
 }
 
-// isAwaited reports whether a completion can start other work. The caller must hold the lock.
-func (sh *shard) isAwaited(c *storagev1.Completion) bool { return sh.awaited[c.Fencing] }
-
-// runsLimitedWork reports whether the shard has a lease in a queue with limits. The caller must hold the lock.
-func (sh *shard) runsLimitedWork() bool {
-	for name := range sh.limits.running.limits {
-		if sh.limitsOf(name) != nil {
-			return true
-		}
-	}
-	return false
-}
-
 // takePiggybacked returns the waiting commands if there is a commit to share or their time is up.
 func (pl *plan) takePiggybacked(hasCommit bool) []Proposal {
 	p := &pl.d.piggybacked
-	if rest := p.until.Sub(pl.now); len(p.proposals) > 0 && rest > 0 && !hasCommit {
-		pl.wakeAfter(rest)
+	if len(p.proposals) > 0 && !hasCommit && pl.WaitsUntil(p.until) {
 		return nil
 	}
 	return p.take()
+}
+
+// HoldForPoll is Piggyback for commands that arrive together with a non-blocking poll. They wait for the entry that serves the poll,
+// even on an idle node, where proposing them first would make the poll wait for a second commit. The caller must call release when the
+// poll has ended, which proposes them if no entry has taken them.
+func (d *Dispatcher) HoldForPoll(proposals []Proposal) (release func()) {
+	if !d.holdForPoll(proposals) {
+		d.propose(proposals)
+		return func() {}
+	}
+	return func() {
+		var waiting []Proposal
+		d.mu.Lock()
+		if slices.ContainsFunc(d.piggybacked.proposals, func(p Proposal) bool { return p.Command == proposals[0].Command }) {
+			waiting = d.piggybacked.take()
+		}
+		d.mu.Unlock()
+		d.propose(waiting)
+	}
+}
+
+func (d *Dispatcher) holdForPoll(proposals []Proposal) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	isNotLed := func(one Proposal) bool { return d.shards.byID[one.Shard] == nil }
+	return len(proposals) > 0 && !slices.ContainsFunc(proposals, isNotLed) && d.hold(proposals, d.cfg.Clock().Add(d.cfg.Tick))
 }

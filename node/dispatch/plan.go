@@ -6,12 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// longSleep is the duration above which the planner wakes slightly early, so that clock slewing during the sleep does
-// not make a timer late.
-const longSleep = 100 * time.Millisecond
 
 // runPlanner makes a plan whenever it is woken or its sleep ends.
 func (d *Dispatcher) runPlanner(ctx context.Context) error {
@@ -31,17 +30,15 @@ func (d *Dispatcher) runPlanner(ctx context.Context) error {
 // plan is one pass of the planner over the due timers, ready executions and waiting polls. Its methods run with
 // Dispatcher.mu held. A shard is open to the plan if canOpen returns true for it.
 type plan struct {
+	timing.Alarm
 	d      *Dispatcher
 	number uint64
 	nowMS  int64
-	now    time.Time
 	// next holds the commands that are queued for the next entry of each shard.
 	next   map[uint32][]*storagev1.Command
 	rounds []*round
 	// expected holds the timers of jobs that those commands create.
 	expected []expected
-	// sleep is how long the planner may sleep afterwards, unless it is woken.
-	sleep time.Duration
 }
 
 // plan makes one plan; see PlanEntries for next. It returns the commands to propose and how long to sleep afterwards.
@@ -51,21 +48,15 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 	defer d.mu.Unlock()
 	d.counts.Plans++
 	d.timers.plannedMS = nowMS
-	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, now: now, next: next, sleep: math.MaxInt64}
-	pl.interest()
+	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, next: next, Alarm: timing.Alarm{Now: now, Sleep: math.MaxInt64}}
+	d.polls.PlanInterest(&pl.Alarm)
 	if !mayFire {
-		pl.wakeAfter(guardRecheck)
+		pl.WakeAfter(timing.GuardRecheck)
 		proposals := pl.takePiggybacked(len(next) > 0)
-		return proposals, pl.sleep
+		return proposals, pl.Sleep
 	}
-	if len(d.ready.toLoad) > 0 && d.budget.full() {
-		signal(d.wakeLoader) // a queue may have lost its workers, so that its memory can be reclaimed
-		pl.wakeAfter(retireEvery)
-	}
-	if wait, stalled := d.ready.moveWindows(now); stalled {
-		pl.wakeAfter(wait)
-	}
-	d.queues.releaseIdle(now)
+	d.ready.Reclaim(&pl.Alarm)
+	d.polls.Prune(now)
 	d.timers.noticeDue(nowMS, now)
 	for _, sh := range d.shards.led {
 		pl.expect(sh, next[sh.id])
@@ -77,32 +68,29 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 			pl.advance(sh)
 		}
 		pl.forgetExpected()
-		pl.hints()
+		d.polls.PlanHints(&pl.Alarm)
 	}
 	proposals := pl.takePiggybacked(len(next)+len(pl.rounds) > 0)
 	for _, r := range pl.rounds {
 		proposals = append(proposals, d.proposals(r)...)
 	}
-	return proposals, pl.sleep
+	return proposals, pl.Sleep
 }
-
-// wakeAfter makes the planner run again after at most t.
-func (pl *plan) wakeAfter(t time.Duration) { pl.sleep = min(pl.sleep, max(t, 0)) }
 
 // wakeAtMS makes the planner run again no later than the given time on Host.Now.
 func (pl *plan) wakeAtMS(at int64) {
 	if pl.d.cfg.ClockStands {
 		return
 	}
-	if at == math.MaxInt64 || at-pl.nowMS > int64(time.Hour/time.Millisecond) {
-		pl.wakeAfter(time.Hour)
+	if at == math.MaxInt64 || at-pl.nowMS > timing.MaxSleep.Milliseconds() {
+		pl.WakeAfter(timing.MaxSleep)
 		return
 	}
 	t := time.Duration(at-pl.nowMS) * time.Millisecond
-	if t > longSleep {
+	if t > timing.LongSleep {
 		t -= (t / 50).Truncate(time.Millisecond)
 	}
-	pl.wakeAfter(t)
+	pl.WakeAfter(t)
 }
 
 // checkShard updates a shard's throttled work, schedules a timer load if one is needed, and opens a
@@ -112,18 +100,17 @@ func (pl *plan) checkShard(sh *shard) {
 	if !sh.ready {
 		return
 	}
-	pl.reoffer(sh)
+	pl.wakeAtMS(d.ready.Reoffer(sh.index, pl.nowMS))
 	if d.loader.requestTimers(sh, pl.nowMS) {
 		signal(d.wakeLoader)
 	} else if !sh.loadingTimers {
 		pl.wakeAtMS(sh.timers.NextLoadMS())
 	}
-	pl.wakeAtMS(d.timers.tickOf(sh.timers.NextMS()))
-	if len(sh.releases) > 0 {
+	pl.wakeAtMS(d.timers.ticker.TickOf(sh.timers.NextMS()))
+	if sh.leases.HasReleases() {
 		if r := pl.open(sh); r != nil {
-			n := min(len(sh.releases), roundLimit)
-			r.releases, sh.releases = sh.releases[:n:n], sh.releases[n:]
-			r.rows += n
+			r.releases = sh.leases.BeginRelease(roundLimit)
+			r.rows += len(r.releases)
 		}
 	}
 }
@@ -135,19 +122,9 @@ func (pl *plan) canOpen(sh *shard) bool {
 		return false
 	}
 	if sh.round != nil {
-		return sh.round.plan == pl.number && sh.round.rows < roundLimit && sh.round.commands < commandLimit
+		return sh.round.plan == pl.number && sh.round.rows < roundLimit && len(sh.round.claims) < commandLimit
 	}
-	if rest := sh.backoffUntil.Sub(pl.now); rest > 0 {
-		pl.wakeAfter(rest)
-		return false
-	}
-	return true
-}
-
-// hasEntry reports whether a shard gets a log entry whatever the plan does.
-func (pl *plan) hasEntry(sh *shard) bool {
-	return len(pl.next[sh.id]) > 0 ||
-		slices.ContainsFunc(pl.d.piggybacked.proposals, func(p Proposal) bool { return p.Shard == sh.id })
+	return !pl.WaitsUntil(sh.backoffUntil)
 }
 
 // open returns the shard's round in this plan, creating it if necessary. It returns nil if the shard cannot have one.
@@ -157,8 +134,41 @@ func (pl *plan) open(sh *shard) *round {
 	}
 	if sh.round == nil {
 		pl.d.counts.Rounds++
-		sh.round = &round{shard: sh, plan: pl.number, began: pl.now}
+		sh.round = &round{shard: sh, plan: pl.number, began: pl.Now}
 		pl.rounds = append(pl.rounds, sh.round)
 	}
 	return sh.round
+}
+
+// claims assigns ready executions to the waiting polls.
+func (pl *plan) claims() {
+	d := pl.d
+	if d.polls.CanMatch() {
+		for _, sh := range d.shards.led {
+			hasEntry := len(pl.next[sh.id]) > 0 || slices.ContainsFunc(d.piggybacked.proposals, func(p Proposal) bool { return p.Shard == sh.id })
+			if sh.index.Access = (ready.Access{IsOpen: pl.canOpen(sh), HasEntry: hasEntry}); sh.round != nil {
+				sh.index.Access.BusySince = sh.round.began
+			}
+		}
+	}
+	d.polls.Match(pl, &pl.Alarm)
+	for _, r := range pl.rounds {
+		for _, c := range r.claims {
+			r.timers = c.AppendTimers(r.timers)
+		}
+	}
+}
+
+// HasOpenShard implements polls.Rounds.
+func (pl *plan) HasOpenShard() bool { return slices.ContainsFunc(pl.d.shards.led, pl.canOpen) }
+
+// Take implements polls.Rounds.
+func (pl *plan) Take(p *polls.Poll, s ready.Slice, most, freeBytes int) (n, size int) {
+	sh := pl.d.shards.byID[s.Shard()]
+	r := pl.open(sh)
+	c := r.claim(p)
+	n, size = pl.d.ready.Take(&c.Claim, &s, min(most, roundLimit-r.rows), freeBytes)
+	r.rows, c.picks, c.bytes = r.rows+n, c.picks+n, c.bytes+size
+	sh.index.Access.IsOpen, sh.index.Access.BusySince = pl.canOpen(sh), r.began
+	return n, size
 }

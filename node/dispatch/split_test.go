@@ -11,7 +11,7 @@ import (
 
 // sealedHost has only the meta row of a sealed shard, and a map that has not heard of the split.
 type sealedHost struct {
-	*model
+	*fixture
 	meta []byte
 }
 
@@ -25,7 +25,7 @@ func TestOnlyTheFirstLeaderOfAChildReleasesItsParentsUndeliveredLeases(t *testin
 		t.Fatal(err)
 	}
 	for term, want := range map[uint64][]uint64{6: {1, 2, 3, 5}, 7: {5}} {
-		d, err := New(Config{}, sealedHost{&model{}, meta})
+		d, err := New(Config{}, sealedHost{&fixture{}, meta})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,9 +34,10 @@ func TestOnlyTheFirstLeaderOfAChildReleasesItsParentsUndeliveredLeases(t *testin
 		}
 		d.Takeover(split.Parent, 5)
 		parent := d.shards.byID[split.Parent]
-		parent.shared["retried"] = struct{}{}
+		parent.leases.Add(&storagev1.Execution{ClaimId: "retried", Fencing: 4})
+		d.leases.MarkShared("retried")
 		release("in flight", 1)
-		parent.round, parent.releases = &round{releases: parent.releases}, nil
+		parent.takeReleases()
 		release("queued", 2)
 		d.StepDown(split.Parent)
 		release("without a leader", 3)
@@ -46,10 +47,10 @@ func TestOnlyTheFirstLeaderOfAChildReleasesItsParentsUndeliveredLeases(t *testin
 		release("afterwards", 5)
 
 		var got []uint64
-		for _, c := range d.shards.byID[split.Other].releases {
+		for _, c := range d.shards.byID[split.Other].takeReleases() {
 			got = append(got, c.Fencing)
 		}
-		if inHeir := d.shards.byID[split.Heir].releases; !slices.Equal(got, want) || len(inHeir) != 0 {
+		if inHeir := d.shards.byID[split.Heir].takeReleases(); !slices.Equal(got, want) || len(inHeir) != 0 {
 			t.Errorf("term %d: the job's shard releases %v, want %v; its sibling releases %v", term, got, want, inHeir)
 		}
 	}

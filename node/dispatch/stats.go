@@ -1,6 +1,12 @@
 package dispatch
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+)
 
 // Counters holds the dispatcher's cumulative counters.
 type Counters struct {
@@ -54,30 +60,31 @@ type Stats struct {
 func (d *Dispatcher) Stats() Stats {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s := Stats{
-		Counters: d.counts, Queues: make(map[string]QueueStats, len(d.queues.byName)),
-		Shards: len(d.shards.led), ReadyInMemory: d.budget.used, PollsWaiting: len(d.polls.byClaim),
-	}
+	s := Stats{Counters: d.counts, Queues: map[string]QueueStats{}, Shards: len(d.shards.led), PollsWaiting: d.polls.Len()}
+	s.ReadyInMemory, s.PassedOver = d.ready.Stats()
+	s.TimerRowsRead, s.LeasesGranted, s.ReleasesDropped = d.loader.timerRowsRead, d.polls.Granted, d.leases.Dropped()
 	for _, sh := range d.shards.led {
 		if sh.ready {
 			s.ShardsReady++
 		}
 		s.Timers += sh.timers.Scheduled()
-		s.Leases += sh.leases
-		for name, sq := range sh.queues {
-			s.Queues[name] = sq.addTo(s.Queues[name])
-		}
+		s.Leases += sh.leases.Len()
+		sh.index.EachQueue(func(name string, depth, oldestMS int64) {
+			qs := s.Queues[name]
+			qs.Ready, qs.OldestNominalMS = qs.Ready+depth, earliest(qs.OldestNominalMS, oldestMS)
+			s.Queues[name] = qs
+		})
 		for b := range sh.timers.Backlogs(d.cfg.Clock()) {
 			qs := s.Queues[b.Queue]
 			qs.Due += b.Jobs
 			s.Queues[b.Queue] = qs
 		}
 	}
-	for _, p := range d.polls.byClaim {
-		for _, q := range p.queues {
-			qs := s.Queues[q.name]
+	for p := range d.polls.All() {
+		for _, name := range p.Request.Queues {
+			qs := s.Queues[name]
 			qs.Polls++
-			s.Queues[q.name] = qs
+			s.Queues[name] = qs
 		}
 	}
 	return s
@@ -96,49 +103,104 @@ func (d *Dispatcher) Deferred() map[uint32]int64 {
 	return byShard
 }
 
-// addTo returns s with this shardQueue's statistics added. The caller must hold the lock.
-func (sq *shardQueue) addTo(s QueueStats) QueueStats {
-	for _, lvl := range sq.levels {
-		if lvl != nil {
-			s.Ready += lvl.depth
-		}
-	}
-	if oldest := sq.oldest(); oldest != 0 && (s.OldestNominalMS == 0 || oldest < s.OldestNominalMS) {
-		s.OldestNominalMS = oldest
-	}
-	return s
-}
-
-// oldest is the earliest item.dueMS of the keys in memory, 0 if there are none. The caller must hold the lock.
-func (sq *shardQueue) oldest() (ms int64) {
-	for _, lvl := range sq.levels {
-		if lvl == nil {
-			continue
-		}
-		for _, t := range lvl.offers {
-			for _, f := range t.offers {
-				// Only steps and unblocked jobs can have an older item behind them, so this usually reads one.
-				for i := 0; i < len(f.items) && (ms == 0 || f.items[i].nominal < ms); i++ {
-					due := f.items[i].dueMS()
-					ms = min(cmp.Or(ms, due), due)
-				}
-			}
-		}
-	}
-	return ms
-}
-
 // OldestWaiting returns, by shard, the earliest QueueStats.OldestNominalMS; shards without one are left out.
 func (d *Dispatcher) OldestWaiting() map[uint32]int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	oldest := map[uint32]int64{}
 	for _, sh := range d.shards.led {
-		for _, sq := range sh.queues {
-			if ms := sq.oldest(); ms != 0 && (oldest[sh.id] == 0 || ms < oldest[sh.id]) {
-				oldest[sh.id] = ms
+		sh.index.EachQueue(func(_ string, _, ms int64) {
+			if ms != 0 {
+				oldest[sh.id] = earliest(oldest[sh.id], ms)
 			}
-		}
+		})
 	}
 	return oldest
+}
+
+// earliest returns the earlier of two times, where 0 means none.
+func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+
+// Overrun reports whether a congested queue has an unthrottled backlog, either ready or overdue. It also returns
+// the total number of leases granted.
+func (d *Dispatcher) Overrun() (overrun bool, leases uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now, due, isOverdue := d.cfg.Clock(), map[string]int{}, map[string]bool{}
+	for _, sh := range d.shards.led {
+		for b := range sh.timers.Backlogs(now) {
+			due[b.Queue] += b.Jobs
+			isOverdue[b.Queue] = isOverdue[b.Queue] || b.Waited > timing.Overdue
+		}
+	}
+	d.polls.EachCongested(now, func(name string, available int) {
+		overrun = overrun || isOverdue[name] || available-due[name] > overrunDepth
+	})
+	return overrun, d.polls.Granted
+}
+
+// Load describes the activity of a Party. Started counts the leases granted in the last minute, including the current
+// ten-second period. Ready counts the executions that are waiting for a worker. Both may be too low when there are many
+// parties.
+type Load struct{ Started, Ready int64 }
+
+// Loads returns the load of each tenant and fairness key in the shards led here, and the total. It holds the lock only
+// while it copies one tally at a time.
+func (d *Dispatcher) Loads() (loads map[Party]Load, all Load) {
+	loads = map[Party]Load{}
+	for i := range len(d.polls.Starts) {
+		d.mu.Lock()
+		started := d.polls.Starts.Period(i, d.cfg.Clock())
+		d.mu.Unlock()
+		all.Started += started.All
+		for p, n := range started.Of {
+			loads[p] = Load{Started: loads[p].Started + n}
+		}
+	}
+	d.eachBacklog(func(b *tally.Backlog) *tally.Tally { return &b.ByKey }, func(_ uint32, waiting tally.Tally, _ bool) {
+		all.Ready += waiting.All
+		for p, n := range waiting.Of {
+			loads[p] = Load{loads[p].Started, loads[p].Ready + n}
+		}
+	})
+	return loads, all
+}
+
+// ShardBacklog is the part of a shard's backlog that the dispatcher can attribute to tenants and queues.
+type ShardBacklog struct {
+	Ready int64
+	// Exact means that Ready is the whole backlog. It is not if the shard had a deep backlog when it was taken over, or has too
+	// many combinations of tenant and queue.
+	Exact bool
+}
+
+// Backlogs returns the number of ready executions of each tenant in each queue, in the shards led here, and their sum in each
+// shard. It holds the lock only while it copies one tally at a time.
+func (d *Dispatcher) Backlogs() (ready map[Party]int64, shards map[uint32]ShardBacklog) {
+	ready, shards = map[Party]int64{}, map[uint32]ShardBacklog{}
+	d.eachBacklog(func(b *tally.Backlog) *tally.Tally { return &b.ByQueue }, func(id uint32, backlog tally.Tally, isCounted bool) {
+		var sum int64
+		for p, n := range backlog.Of {
+			ready[p] += n
+			sum += n
+		}
+		shards[id] = ShardBacklog{Ready: sum, Exact: isCounted && sum == backlog.All}
+	})
+	return ready, shards
+}
+
+// eachBacklog calls fn, without the lock, with a copy of one of each shard's tallies.
+func (d *Dispatcher) eachBacklog(choose func(*tally.Backlog) *tally.Tally, fn func(shard uint32, t tally.Tally, isCounted bool)) {
+	d.mu.Lock()
+	led := slices.Clone(d.shards.led)
+	d.mu.Unlock()
+	for _, sh := range led {
+		d.mu.Lock()
+		backlog, isCounted := sh.index.Backlog()
+		copied, isDropped := choose(backlog).Clone(), sh.dropped
+		d.mu.Unlock()
+		if !isDropped {
+			fn(sh.id, copied, isCounted)
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -21,6 +22,26 @@ func (d *Dispatcher) PlanEntries(next map[uint32][]*storagev1.Command) (sleep ti
 	d.notify()
 	d.cfg.Planned()
 	return sleep
+}
+
+// notify invokes the callbacks that the last plan scheduled. It does not hold the lock while they run.
+func (d *Dispatcher) notify() {
+	d.mu.Lock()
+	hints, changed := d.polls.TakeNotifications()
+	starved := d.ready.TakeStarved()
+	for _, h := range hints {
+		d.counts.Hints += uint64(len(h.Queues))
+	}
+	d.mu.Unlock()
+	for _, h := range hints {
+		d.cfg.Hint(h.Node, h.Queues)
+	}
+	if changed {
+		d.cfg.InterestChanged()
+	}
+	if starved {
+		d.cfg.Starved()
+	}
 }
 
 // PlanWanted returns the channel that wakes the planner. It is for callers that replace Run.
@@ -59,7 +80,7 @@ func woken(ch chan struct{}) bool {
 // concurrent use.
 type Waiter struct {
 	d *Dispatcher
-	p *poll
+	p *polls.Poll
 }
 
 // Begin is the form of Poll for callers that cannot block. It returns either an immediate result or a Waiter. The
@@ -76,7 +97,7 @@ func (d *Dispatcher) Begin(req PollRequest) ([]*storagev1.Execution, *Waiter, er
 // called again after it returns true.
 func (w *Waiter) Over() ([]*storagev1.Execution, bool) {
 	select {
-	case <-w.p.done:
+	case <-w.p.Done():
 		return w.d.handOver(w.p), true
 	default:
 		return nil, false

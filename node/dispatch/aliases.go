@@ -1,0 +1,32 @@
+package dispatch
+
+import (
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
+)
+
+type (
+	// PollRequest asks for up to Max executions of Queues, waiting up to Wait for the first. See [polls.Request].
+	PollRequest = polls.Request
+	// Shares defines how a queue's executions are shared among its priorities.
+	Shares = fair.Shares
+	// Party identifies a tenant or, if Key is set, one of the tenant's fairness keys in a queue.
+	Party = tally.Party
+	// Want is the demand of one shard led here for one limit.
+	Want = permits.Want
+	// Asking is one permit exchange. See [permits.Asking].
+	Asking = permits.Asking
+	// Word is a command addressed to a shard, which may be led by any node.
+	Word = permits.Word
+)
+
+// DefaultShares gives each priority about one and a half times the share of the one below.
+func DefaultShares() Shares { return fair.DefaultShares() }
+
+// NewAsking starts an exchange for the result of Dispatcher.Wants. shards lists all shards of the cluster in order.
+// shardOf maps a job to its shard, and is also applied to a limit's kind and name to find its coordinator.
+func NewAsking(wants []Want, shards []uint32, shardOf func(tenant, jobID string) uint32) *Asking {
+	return permits.NewAsking(wants, shards, shardOf)
+}

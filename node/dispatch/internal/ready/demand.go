@@ -1,0 +1,119 @@
+package ready
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Wants returns every shard's demand for each limit that throttles at least one of them.
+func (ix *Index) Wants(now time.Time) (wants []permits.Want) {
+	starved := map[permits.Name]bool{}
+	for _, sh := range ix.shards {
+		for sq := range sh.throttled.queues {
+			if q := sq.queue; sq.has != 0 && (q.workers.HasWorkers(now) || now.Sub(q.throttledAt) < timing.UnattendedFor) {
+				starved[permits.Queue(q.name)] = true
+			}
+		}
+		for t := range sh.throttled.tenants {
+			if len(t.offers) > 0 {
+				starved[permits.Tenant(t.name)] = true
+			}
+		}
+	}
+	tenants := make([]map[string]int64, len(ix.shards))
+	for name := range starved {
+		first := len(wants)
+		for i, sh := range ix.shards {
+			if sh.permits.Limits(name) != nil && sh.serving {
+				if name.Of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
+					tenants[i] = ix.waitingTenants(sh, starved)
+				}
+				wants = append(wants, sh.demand(name, tenants[i]))
+			}
+		}
+		if name.Of == storagev1.LimitOf_LIMIT_OF_TENANT {
+			ix.addTenantDeficits(name.Name, wants[first:])
+		} else if q := ix.queues[name.Name]; q != nil {
+			ix.addQueueDeficits(q, wants[first:])
+		}
+	}
+	return wants
+}
+
+// demand returns the shard's demand for a limit. tenants is the result of waitingTenants for the shard.
+func (sh *Shard) demand(name permits.Name, tenants map[string]int64) permits.Want {
+	waiting, oldestMS := int64(0), int64(math.MaxInt64)
+	if name.Of == storagev1.LimitOf_LIMIT_OF_TENANT {
+		if sinceMS, waits := tenants[name.Name]; waits {
+			waiting, oldestMS = 1, sinceMS
+		} else if sh.waitsForQueue(name.Name) {
+			waiting = 1
+		}
+	} else if sq := sh.queues[name.Name]; sq != nil {
+		for lvl := range sq.allLevels {
+			if len(lvl.offers) > 0 {
+				waiting += max(lvl.depth, int64(lvl.items))
+				oldestMS = min(oldestMS, lvl.offers.First().offers.First().Oldest().NominalMS)
+			}
+		}
+	}
+	return sh.permits.Want(sh.id, name, waiting, oldestMS)
+}
+
+// waitingTenants returns the nominal time of the next execution of each starved tenant that could use rate in the
+// shard, whether it is throttled there or only waiting to be picked.
+func (ix *Index) waitingTenants(sh *Shard, starved map[permits.Name]bool) map[string]int64 {
+	waiting := map[string]int64{}
+	for t := range sh.throttled.tenants {
+		if len(t.offers) > 0 {
+			keepLeast(waiting, t.name, t.offers.First().Oldest().NominalMS)
+		}
+	}
+	for _, sq := range sh.queues {
+		if !ix.couldStart(sq) {
+			continue
+		}
+		for lvl := range sq.allLevels {
+			for _, t := range lvl.offers {
+				if starved[permits.Tenant(t.name)] {
+					keepLeast(waiting, t.name, t.Oldest().NominalMS)
+				}
+			}
+		}
+	}
+	return waiting
+}
+
+func keepLeast(least map[string]int64, name string, ms int64) {
+	if was, ok := least[name]; !ok || ms < was {
+		least[name] = ms
+	}
+}
+
+// waitsForQueue reports whether a tenant has work in a throttled queue. A shard gets the tenant's permits first and
+// then the queue's. It must keep requesting the former while it waits for the latter, or two shards could swap them
+// forever.
+func (sh *Shard) waitsForQueue(tenant string) bool {
+	for sq := range sh.throttled.queues {
+		if slices.ContainsFunc(sq.levels[:], func(lvl *Level) bool { return lvl != nil && lvl.tenants[tenant] != nil }) {
+			return true
+		}
+	}
+	return false
+}
+
+// couldStart reports whether a shardQueue has both workers and unused permits.
+func (ix *Index) couldStart(sq *shardQueue) bool {
+	name := permits.Queue(sq.queue.name)
+	if l := sq.shard.permits.Limits(name); l != nil {
+		if left, _ := sq.shard.permits.Available(name, l, ix.cfg.NowMS()); left <= 0 {
+			return false
+		}
+	}
+	return sq.queue.workers.HasWorkers(ix.cfg.Clock())
+}

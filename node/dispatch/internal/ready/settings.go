@@ -1,0 +1,115 @@
+package ready
+
+import (
+	"cmp"
+	"maps"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Settings holds a shard's stored settings for queues and tenants: pauses, limits, and the shares and weights that
+// differ from the default.
+type Settings struct {
+	// level is the shard's state machine level.
+	level                       uint32
+	pausedQueues, pausedTenants map[string]bool
+	// ruleTenants holds the tenants that have a pause rule. The empty name stands for all.
+	ruleTenants map[string]bool
+	shares      map[string]fair.Shares
+	weights     map[string]uint32
+	limits      permits.Stored
+}
+
+// ReadSettings reads the settings of a shard whose state machine is at the given level.
+func ReadSettings(rows fsm.Reader, level uint32) (Settings, error) {
+	loaded := Settings{
+		level: level, pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, ruleTenants: map[string]bool{},
+		shares: map[string]fair.Shares{}, weights: map[string]uint32{},
+	}
+	limits := map[permits.Name]*storagev1.Limits{}
+	var err error
+	scanSettings(rows, fsm.QueueKey(""), func(value []byte) {
+		var s storagev1.QueueSettings
+		if err = cmp.Or(err, s.UnmarshalVT(value)); fsm.QueuePaused(&s) {
+			loaded.pausedQueues[s.Name] = true
+		}
+		if shares, ok := fair.SharesFrom(s.Shares); ok && !s.Deleted {
+			loaded.shares[s.Name] = shares
+		}
+		if l := fsm.QueueLimits(&s); l != nil {
+			limits[permits.Queue(s.Name)] = l
+		}
+	})
+	scanSettings(rows, fsm.TenantKey(""), func(value []byte) {
+		var s storagev1.TenantSettings
+		if err = cmp.Or(err, s.UnmarshalVT(value)); fsm.TenantPaused(&s) {
+			loaded.pausedTenants[s.Name] = true
+		}
+		if s.Weight > 1 && !s.Deleted {
+			loaded.weights[s.Name] = s.Weight
+		}
+		if l := fsm.TenantLimits(&s); l != nil {
+			limits[permits.Tenant(s.Name)] = l
+		}
+	})
+	scanSettings(rows, fsm.PauseRuleKey(""), func(value []byte) {
+		var r storagev1.PauseRule
+		if err = cmp.Or(err, r.UnmarshalVT(value)); !r.Deleted && !r.Pause.GetOver() {
+			loaded.ruleTenants[r.Tenant] = true
+		}
+	})
+	loaded.limits = permits.Read(rows, limits)
+	return loaded, err
+}
+
+// IsRestricted reports whether a tenant is paused or has a limit.
+func (sh *Shard) IsRestricted(tenant string) bool {
+	return sh.settings.pausedTenants[tenant] || sh.permits.Limits(permits.Tenant(tenant)) != nil
+}
+
+// scanSettings calls fn for each settings row of one kind. unnamed is that kind's key for the empty name.
+func scanSettings(rows fsm.Reader, unnamed []byte, fn func(value []byte)) {
+	prefix := unnamed[:len(unnamed)-1]
+	rows.Scan(prefix, fsm.PrefixEnd(prefix), func(_, value []byte) bool {
+		fn(value)
+		return true
+	})
+}
+
+// SetSettings applies a shard's settings: paused queues and tenants leave memory, and resumed ones are reloaded. Shares
+// and weights are node-wide. Every shard receives the same values, so those loaded last are used.
+func (ix *Index) SetSettings(sh *Shard, loaded Settings) {
+	before, hadLimits := sh.settings, sh.permits.HasLimits()
+	sh.settings = loaded
+	sh.permits.Load(loaded.limits)
+	if !maps.Equal(ix.shares, loaded.shares) || !maps.Equal(ix.weights, loaded.weights) {
+		ix.shares, ix.weights = loaded.shares, loaded.weights
+		for _, q := range ix.queues {
+			ix.weigh(q)
+			if hadLimits || sh.permits.HasLimits() {
+				ix.recheckLimits(sh)
+			}
+		}
+	}
+	tenants := !maps.Equal(before.pausedTenants, loaded.pausedTenants)
+	if tenants || !maps.Equal(before.pausedQueues, loaded.pausedQueues) || !maps.Equal(before.ruleTenants, loaded.ruleTenants) {
+		sh.firePaused()
+	}
+	for _, sq := range sh.inOrder() {
+		name := sq.queue.name
+		queue := loaded.pausedQueues[name] != sq.paused
+		sq.paused = loaded.pausedQueues[name]
+		if !tenants && !queue {
+			continue
+		}
+		for lvl := range sq.allLevels {
+			ix.resetLevel(lvl)
+		}
+	}
+	if hadLimits || sh.permits.HasLimits() {
+		ix.recheckLimits(sh)
+	}
+}

@@ -1,0 +1,284 @@
+package ready
+
+import (
+	"maps"
+	"math"
+	"math/bits"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// throttled holds the work of a shard that a limit does not allow to start.
+type throttled struct {
+	queues  map[*shardQueue]struct{}
+	tenants map[*tenantFlows]*Level
+	flows   map[*flow]*Level
+	// nextMS is the earliest time at which a rate lets one of them continue. changed means that one may be able to
+	// continue now.
+	nextMS  int64
+	changed bool
+	// remindMS is when the throttled queues are next rechecked unconditionally. See timing.RemindEveryMS.
+	remindMS int64
+	// rated holds, by tenant name, every in-memory entry of the tenants that have a rate limit, throttled or not.
+	rated map[string]map[*tenantFlows]*Level
+}
+
+func newThrottled() throttled {
+	return throttled{
+		queues: map[*shardQueue]struct{}{}, tenants: map[*tenantFlows]*Level{}, flows: map[*flow]*Level{},
+		rated: map[string]map[*tenantFlows]*Level{}, nextMS: math.MaxInt64,
+	}
+}
+
+// NextByRate returns a lower bound on when a rate lets throttled work start, or math.MaxInt64.
+func (sh *Shard) NextByRate() int64 { return sh.throttled.nextMS }
+
+// TakeStarved reports whether work has been throttled since the last call for lack of permits that other shards may have.
+func (ix *Index) TakeStarved() (starved bool) {
+	starved, ix.starved = ix.starved, false
+	return starved
+}
+
+// limitsKeys reports whether the queue has limits per fairness key.
+func (sq *shardQueue) limitsKeys() bool {
+	l := sq.shard.permits.Limits(permits.Queue(sq.queue.name))
+	return l.GetKeyConcurrency() > 0 || l.GetKeyRate() != nil
+}
+
+// LeaseEnded rechecks the work that was throttled because of a lease that has ended.
+func (ix *Index) LeaseEnded(sh *Shard, ref *fsm.LeaseRef) {
+	l := sh.permits.Limits(permits.Queue(ref.Queue))
+	if l == nil {
+		return
+	}
+	sh.throttled.changed = true
+	ix.cfg.WakePlanner()
+	if sq := sh.queues[ref.Queue]; sq != nil && l.KeyConcurrency > 0 {
+		ix.updateKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
+	}
+}
+
+// throttleOtherLevels is called after a pick. If the pick brought its fairness key to the limit, the key's flows in
+// other levels are throttled too. Otherwise one of them would be picked, be skipped by the state machine, and be
+// charged for nothing.
+func (ix *Index) throttleOtherLevels(t *pick) {
+	sq := t.level.sq
+	if others := sq.has &^ (1 << t.level.rank); others != 0 && sq.limitsKeys() && t.fairnessKey != "" {
+		ix.updateKey(sq, others, t.tenant, t.fairnessKey)
+	}
+}
+
+// updateKey updates a fairness key's flows in the levels of mask.
+func (ix *Index) updateKey(sq *shardQueue, mask uint16, tenant, key string) {
+	for ; mask != 0; mask &= mask - 1 {
+		rank := bits.TrailingZeros16(mask)
+		if f := sq.flow(rank, tenant, key); f != nil {
+			ix.updateFlow(sq.levels[rank], f)
+		}
+	}
+}
+
+// updateRated updates every entry of a rate-limited tenant in the shard.
+func (ix *Index) updateRated(sh *Shard, tenant string) {
+	for t, lvl := range sh.throttled.rated[tenant] {
+		ix.updateTenant(lvl, t)
+	}
+}
+
+// ApplyPermits records the permits and key buckets that a log entry changed, and throttles the work for which the shard has given up
+// permits. If that stayed on offer, no permits would be requested for it and its next pick would be wasted.
+func (ix *Index) ApplyPermits(sh *Shard, effects *fsm.Effects, nowMS int64) {
+	for _, p := range effects.Permits {
+		switch isLowered := sh.permits.Set(permits.Name{Of: p.Of, Name: p.Name}, p.Permits); {
+		case isLowered && p.Of == storagev1.LimitOf_LIMIT_OF_TENANT:
+			ix.updateRated(sh, p.Name)
+		case isLowered && sh.queues[p.Name] != nil:
+			ix.setMask(sh.queues[p.Name], sh.queues[p.Name].has)
+		}
+		sh.throttled.changed = true
+		ix.cfg.WakePlanner()
+	}
+	sh.permits.SetBuckets(effects.KeyBuckets, nowMS)
+}
+
+// throttlesQueue reports whether the queue's limits allow no start in this shard now, and records the result.
+func (ix *Index) throttlesQueue(sq *shardQueue) bool {
+	sh := sq.shard
+	name := permits.Queue(sq.queue.name)
+	l := sh.permits.Limits(name)
+	if l == nil || l.Concurrency == 0 && l.Rate == nil {
+		return false
+	}
+	nowMS := ix.cfg.NowMS()
+	left, nextMS := sh.permits.Available(name, l, nowMS)
+	if left > 0 {
+		delete(sh.throttled.queues, sq)
+		return false
+	}
+	sh.throttled.queues[sq] = struct{}{}
+	sq.queue.throttledAt = ix.cfg.Clock()
+	ix.noteThrottled(sh, name, l, nowMS, nextMS)
+	return true
+}
+
+// throttlesTenant reports whether the tenant's rate allows no start now, and records the result. It also adds a tenant
+// with a rate limit to throttled.rated.
+func (ix *Index) throttlesTenant(lvl *Level, t *tenantFlows) bool {
+	sh := lvl.sq.shard
+	name := permits.Tenant(t.name)
+	l := sh.permits.Limits(name)
+	if l == nil {
+		t.throttledMS = 0
+		return false
+	}
+	if sh.throttled.rated[t.name] == nil {
+		sh.throttled.rated[t.name] = map[*tenantFlows]*Level{}
+	}
+	sh.throttled.rated[t.name][t] = lvl
+	nowMS := ix.cfg.NowMS()
+	left, nextMS := sh.permits.Available(name, l, nowMS)
+	if left == 1 {
+		if untilMS := ix.reserved.Withhold(sh.permits, lvl.sq.queue.name, t.name, nowMS); untilMS > nowMS {
+			left, nextMS = 0, untilMS
+		}
+	}
+	if left <= 0 || sh.throttled.tenants[t] != nil || t.throttledMS == 0 {
+		t.throttledMS = nowMS
+	}
+	if left > 0 {
+		delete(sh.throttled.tenants, t)
+		return false
+	}
+	sh.throttled.tenants[t] = lvl
+	ix.noteThrottled(sh, name, l, nowMS, nextMS)
+	return true
+}
+
+// throttlesFlow reports whether the fairness key's limits allow no start now, and records the result.
+func (ix *Index) throttlesFlow(lvl *Level, f *flow) bool {
+	sh := lvl.sq.shard
+	l := sh.permits.Limits(permits.Queue(lvl.sq.queue.name))
+	if l == nil || l.KeyConcurrency == 0 && l.KeyRate == nil || f.name == "" {
+		return false
+	}
+	key := permits.Key{Queue: lvl.sq.queue.name, Tenant: f.tenant.name, Key: f.name}
+	throttled := sh.permits.KeyIsFull(key, l)
+	if l.KeyRate != nil {
+		if nextMS, waits := sh.permits.KeyWaits(key, l.KeyRate, ix.cfg.NowMS()); waits {
+			sh.throttled.nextMS = min(sh.throttled.nextMS, nextMS)
+			throttled = true
+		}
+	}
+	if throttled || sh.throttled.flows[f] != nil {
+		f.throttledMS = ix.cfg.NowMS()
+	}
+	if throttled {
+		sh.throttled.flows[f] = lvl
+	} else {
+		delete(sh.throttled.flows, f)
+	}
+	return throttled
+}
+
+// noteThrottled records when to recheck throttled work, and sets starved if permits from other shards could help
+// sooner. That is always so for concurrency, and for a rate unless this shard has all of it.
+func (ix *Index) noteThrottled(sh *Shard, n permits.Name, l *storagev1.Limits, nowMS, nextMS int64) {
+	if nextMS <= nowMS || !sh.permits.HasWholeRate(n, l) {
+		ix.starved = true
+	}
+	if nextMS > nowMS {
+		sh.throttled.nextMS = min(sh.throttled.nextMS, nextMS)
+	}
+}
+
+// Reoffer rechecks a shard's throttled work and offers whatever may now start. It returns when to call it again.
+func (ix *Index) Reoffer(sh *Shard, nowMS int64) (nextMS int64) {
+	l, nextMS := &sh.throttled, math.MaxInt64
+	if len(l.queues) > 0 {
+		if nowMS >= l.remindMS {
+			l.changed, l.remindMS = true, nowMS-nowMS%timing.RemindEveryMS+timing.RemindEveryMS
+		}
+		nextMS = l.remindMS
+	}
+	due := nowMS >= l.nextMS
+	if due || l.changed {
+		l.changed = false
+		if due {
+			l.nextMS = math.MaxInt64
+			for f, lvl := range l.flows {
+				ix.updateFlow(lvl, f)
+			}
+		}
+		for t, lvl := range l.tenants {
+			ix.updateTenant(lvl, t)
+		}
+		for sq := range l.queues {
+			ix.setMask(sq, sq.has)
+		}
+	}
+	return min(nextMS, l.nextMS)
+}
+
+// clearThrottled removes the level's entries from the shard's throttled sets.
+func (lvl *Level) clearThrottled() {
+	l := &lvl.sq.shard.throttled
+	for _, f := range lvl.flows {
+		delete(l.flows, f)
+	}
+	for _, t := range lvl.tenants {
+		l.removeTenant(t, lvl.sq.shard.permits)
+	}
+	delete(l.queues, lvl.sq)
+}
+
+func (l *throttled) removeTenant(t *tenantFlows, p *permits.Shard) {
+	delete(l.tenants, t)
+	if rated := l.rated[t.name]; rated != nil {
+		if delete(rated, t); len(rated) == 0 {
+			delete(l.rated, t.name)
+			p.ForgetMissed(t.name)
+		}
+	}
+}
+
+// recheckLimits decides again what is throttled, after the shard's limits have been loaded.
+func (ix *Index) recheckLimits(sh *Shard) {
+	clear(sh.throttled.queues)
+	clear(sh.throttled.tenants)
+	clear(sh.throttled.flows)
+	clear(sh.throttled.rated)
+	ix.reserved.Prune(sh.permits)
+	for _, lvl := range sh.Levels() {
+		for _, prefix := range slices.Sorted(maps.Keys(lvl.flows)) {
+			ix.updateFlow(lvl, lvl.flows[prefix])
+		}
+	}
+}
+
+// shareLastToken is called after a tenant is picked. If at most one of its tokens is left, its other queues miss a start. A queue counts
+// only if it has work and workers that may be busy; on a manual clock, work takes no time and none counts.
+func (ix *Index) shareLastToken(sq *shardQueue, tenant string) {
+	sh, name := sq.shard, permits.Tenant(tenant)
+	l := sh.permits.Limits(name)
+	if l == nil {
+		return
+	}
+	nowMS := ix.cfg.NowMS()
+	if left, _ := sh.permits.Available(name, l, nowMS); left > 1 {
+		return
+	}
+	ix.reserved.End(tenant, l.Rate, nowMS)
+	waiting, now := make([]string, 0, 8), ix.cfg.Clock()
+	for t, lvl := range sh.throttled.rated[tenant] {
+		w := lvl.sq.queue.workers
+		if !ix.cfg.ClockStands && len(t.offers) > 0 && (w.HasWorkers(now) || w.RecentlyPolled(now, timing.BusyMemory)) {
+			waiting = append(waiting, lvl.sq.queue.name)
+		}
+	}
+	sh.permits.CountMissed(tenant, sq.queue.name, waiting)
+	ix.updateRated(sh, tenant)
+}

@@ -31,6 +31,8 @@ type follower struct {
 	chain *xxhash.Digest
 	// copier copies only if the test steps it.
 	copier copier
+	// timerChanges are those of the last entry.
+	timerChanges []TimerChange
 }
 
 func newFollower() *follower {
@@ -61,7 +63,8 @@ func (f *follower) prepare(step logStep) *storagev1.Entry {
 
 func (f *follower) apply(e *storagev1.Entry) []Result {
 	f.index++
-	results, _ := f.m.Apply(f.copier.mirror(f), f.index, e)
+	results, effects := f.m.Apply(f.copier.mirror(f), f.index, e)
+	f.timerChanges = effects.TimerChanges
 	for _, r := range results {
 		var items []byte
 		for _, item := range r.Items {

@@ -30,6 +30,13 @@ func (r *recorder) advance() *storagev1.Command {
 func (r *recorder) claim() *storagev1.Command {
 	c := &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w2", LeaseMs: 10_000}
 	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return len(c.Picks) < 6 })
+	if r.m.Meta().Level >= TimerPickLevel && r.n%2 == 0 {
+		c.Queues = []string{"q0", "q1"}
+		timers := timerKeys(r.s, func(t keys.Timer) bool {
+			return t.Kind == TimerOneShot || t.Kind == TimerRecurring || t.Kind == TimerRetry
+		})
+		c.Picks = append(c.Picks, timers[min(len(timers), 1):min(len(timers), 4)]...) // ahead of the oldest
+	}
 	return &storagev1.Command{Claim: c}
 }
 

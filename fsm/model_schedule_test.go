@@ -55,6 +55,9 @@ func (m *modelTest) advance() {
 	// A waiting worker gets only executions that become ready now.
 	fired := slices.DeleteFunc(m.executionsIn("ready"), func(e *modelExecution) bool { return e.isHeld() || slices.Contains(wasReady, e) })
 	wanted, granted := m.intN(4), 0
+	if m.level >= TimerPickLevel && m.oneIn(2) {
+		granted, fired = m.claimTimers(wanted, fired)
+	}
 	var ahead [][]byte
 	if m.level >= FireAheadLevel && m.intN(3) == 0 {
 		ahead = timerKeys(m.s, func(t keys.Timer) bool { return t.Kind != TimerOneShot })

@@ -187,7 +187,9 @@ func (m *modelTest) apply(c *storagev1.Command) Result {
 	m.t.Logf("at %s: %v", show(m.now), c)
 	m.index++
 	var results []Result
+	timers := readTimerMirror(m.s)
 	results, m.effects = m.m.Apply(m.copier.mirror(m.s), m.index, &storagev1.Entry{Term: m.term, StampMs: m.now, Commands: []*storagev1.Command{c}})
+	timers.follow(m.t, m.s, []*storagev1.Command{c}, m.effects.TimerChanges)
 	m.copier.step(m.t, m.s, 5)
 	m.events.follow(m.t, m.s)
 	if m.level == MaxLevel {

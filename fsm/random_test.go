@@ -66,7 +66,9 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 	for i, step := range r.steps() {
 		e := f.prepare(step)
 		stopped := watch(f.m, f.memState, e)
+		timers := readTimerMirror(f.memState)
 		results := f.apply(e)
+		timers.follow(t, f.memState, e.Commands, f.timerChanges)
 		f.copier.step(t, f.memState, 40)
 		restarted.restart()
 		if restarted.apply(restarted.prepare(step)); restarted.chain.Sum64() != f.chain.Sum64() {

@@ -101,10 +101,10 @@ func executionIDs(list []*storagev1.Execution) []string {
 
 // TestHistoryPages: the pages of a job's history hold each item once.
 func TestHistoryPages(t *testing.T) {
-	r := recordLog(6, 600)
+	logs := []*recorder{recordLog(6, 600), recordLog(7, 600), recordLog(8, 600)}
 	items := 0
-	for i := range 30 {
-		job := fmt.Sprintf("job-%d", i)
+	for i := range 30 * len(logs) {
+		r, job := logs[i/30], fmt.Sprintf("job-%d", i%30)
 		whole := ReadHistory(r.s, "t", job, nil, 1<<20)
 		want := slices.Concat(executionIDs(whole.Executions), executionIDs(whole.Late))
 		var got, late []string

@@ -30,9 +30,23 @@ var commands = map[string]func(*script, args) *storagev1.Command{
 	"zones": func(_ *script, a args) *storagev1.Command {
 		return &storagev1.Command{SetZoneVersion: &storagev1.SetZoneVersion{Version: a.str("version", "2026b"), Done: a.has("done")}}
 	},
-	"trigger":   buildTrigger,
-	"advance":   buildAdvance,
-	"claim":     buildClaim,
+	"trigger": buildTrigger,
+	"advance": buildAdvance,
+	"claim":   buildClaim,
+	"pick":    buildPick,
+	"limit": func(_ *script, a args) *storagev1.Command {
+		limits := &storagev1.Limits{Era: 1, Concurrency: uint32(a.num("concurrency", 0)), KeyConcurrency: uint32(a.num("per-key", 0))}
+		if a.has("tenant-rate") {
+			limits.Rate = &storagev1.Rate{Starts: uint32(a.num("tenant-rate", 0)), PerMs: 1000}
+			return &storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 1, Limits: limits}}
+		}
+		return &storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: limits}}
+	},
+	"permit": func(_ *script, a args) *storagev1.Command {
+		return &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: []*storagev1.PermitItem{{
+			Of: storagev1.LimitOf_LIMIT_OF_QUEUE, Name: "q", Era: 1, Version: 1, Concurrency: uint32(a.num("concurrency", 0)),
+		}}}}
+	},
 	"heartbeat": buildHeartbeat,
 	"complete":  buildComplete,
 	"cancel":    buildCancel,

@@ -84,8 +84,9 @@ func (sc *script) entry(e *storagev1.Entry) []Result {
 	sc.t.Helper()
 	sc.log = append(sc.log, e)
 	var results []Result
-	plans := plansOf(sc.s, e)
+	plans, timers := plansOf(sc.s, e), readTimerMirror(sc.s)
 	results, sc.fx = sc.m.Apply(sc.s, uint64(len(sc.log)), e)
+	timers.follow(sc.t, sc.s, e.Commands, sc.fx.TimerChanges)
 	comparePlans(sc.t, e, plans, results)
 	checkInvariants(sc.t, sc.s)
 	sc.replay.follow(sc.t, sc.s)
@@ -277,7 +278,7 @@ func (sc *script) showResult(out *strings.Builder, a args, r *Result) {
 			fmt.Fprintf(out, " %s", showID(r.ExecutionID))
 		case "heartbeat":
 			fmt.Fprintf(out, " until %s", show(item.DeadlineMS))
-		case "expand":
+		case "expand", "permit":
 			out.WriteString(" ok")
 		default:
 			fmt.Fprintf(out, " %s", state(item.State))
@@ -290,8 +291,8 @@ func (sc *script) showResult(out *strings.Builder, a args, r *Result) {
 		}
 		out.WriteByte('\n')
 	}
-	if a.cmd == "advance" {
-		fmt.Fprintf(out, "advance: %d fired", r.Fired)
+	if a.cmd == "advance" || a.cmd == "pick" {
+		fmt.Fprintf(out, "%s: %d fired", a.cmd, r.Fired)
 		if r.MoreDue {
 			out.WriteString(", more due")
 		}

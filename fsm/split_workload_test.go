@@ -116,7 +116,13 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 	case c.Expand != nil:
 		sendEach(w, c, &c.Expand.Items, jobNamedBy)
 	case c.Claim != nil:
-		sendEach(w, c, &c.Claim.Picks, func(key []byte) JobRef { return jobOfExecution(keys.MustIdentity(key).String()) })
+		sendEach(w, c, &c.Claim.Picks, func(key []byte) JobRef {
+			if key[0] == KindTimer {
+				id := keys.MustTimer(key).ID
+				return JobRef{Tenant: id.Tenant, JobID: id.JobID}
+			}
+			return jobOfExecution(keys.MustIdentity(key).String())
+		})
 	case c.Heartbeats != nil:
 		sendEach(w, c, &c.Heartbeats.Items, func(h *storagev1.Heartbeat) JobRef { return jobOfExecution(h.ExecutionId) })
 	case c.Completions != nil:

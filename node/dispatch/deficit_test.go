@@ -15,7 +15,9 @@ import (
 )
 
 // ask gets the shards what they want of limits, as a node does.
-func (w *world) ask() {
+func (w *world) ask() { w.exchangePermits(w.do) }
+
+func (w *world) exchangePermits(do func(uint32, *storagev1.Command) fsm.Result) *dispatch.Asking {
 	var shards []uint32
 	for _, sh := range w.shards {
 		shards = append(shards, sh.id)
@@ -24,10 +26,11 @@ func (w *world) ask() {
 	for words := asking.Next(); len(words) > 0; words = asking.Next() {
 		results := make([]fsm.Result, len(words))
 		for i, word := range words {
-			results[i] = w.do(word.Shard, word.Command)
+			results[i] = do(word.Shard, word.Command)
 		}
 		asking.Answered(results)
 	}
+	return asking
 }
 
 // work has workers, more than any limit allows, start n executions of about 200 ms each. It returns them, and how long that took

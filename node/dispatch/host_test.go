@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,8 @@ type host struct {
 	engine *store.Memory
 	shards []*hostShard
 	now    func() int64
+	// level is the one to which a new leader raises its shard. The default is fsm.MaxLevel.
+	level uint32
 	// early: the next entry is stamped a millisecond before now.
 	early   atomic.Bool
 	turn    atomic.Int64
@@ -216,7 +219,7 @@ func (h *host) lead(sh *hostShard) {
 	sh.term++
 	sh.index++
 	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: sh.term, Store: "s1"}}
-	raise := &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}}
+	raise := &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: cmp.Or(h.level, fsm.MaxLevel)}}
 	ignore := func(fsm.Result, error) {}
 	h.d.Takeover(sh.id, sh.term)
 	h.apply(sh, []proposed{{sh.id, start, ignore}, {sh.id, raise, ignore}})()

@@ -36,6 +36,11 @@ type overload struct {
 	isLive bool
 	// shape, if set, changes each job.
 	shape func(*job, *rand.Rand)
+	// settings, if set, is applied to every shard.
+	settings *storagev1.Command
+	// maxTimers is Config.MaxTimers, and level is host.level.
+	maxTimers int
+	level     uint32
 }
 
 var overloads = map[string]overload{
@@ -52,6 +57,9 @@ type modelledNode struct {
 	slowdown     int
 	request      dispatch.PollRequest
 	waiters      []*dispatch.Waiter
+	// The next permit exchange is askingRest after askedAt.
+	askedAt    time.Time
+	askingRest time.Duration
 	// upcoming holds the jobs that are not created yet.
 	upcoming []job
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
@@ -80,7 +88,8 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 	}
 	n.began, n.slowdown = n.clock, max(1, o.slowdown)
 	now := func() time.Time { return n.clock }
-	n.world = newWorld(t, max(1, o.shards), dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases}, now)
+	n.world = newWorld(t, max(1, o.shards), dispatch.Config{Clock: now, CongestedLeases: o.congestedLeases, MaxTimers: o.maxTimers}, now)
+	n.level = o.level
 	n.d.SetBusy(true)
 	for i := range o.queues {
 		n.request.Queues = append(n.request.Queues, fmt.Sprint("q", i))
@@ -98,6 +107,9 @@ func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...j
 	}
 	for _, sh := range n.shards {
 		n.lead(sh)
+		if o.settings != nil {
+			n.applyNow(sh.id, o.settings.CloneVT())
+		}
 	}
 	n.load()
 	if o.isLive {
@@ -125,9 +137,15 @@ func (n *modelledNode) createDue() {
 	byShard := n.createItems(due)
 	for _, sh := range n.shards {
 		if items := byShard[sh.id]; len(items) > 0 {
-			n.apply(sh, []proposed{{sh.id, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}}, func(fsm.Result, error) {}}})()
+			n.applyNow(sh.id, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: items}})
 		}
 	}
+}
+
+// applyNow applies a command in an entry of its own, at no cost.
+func (n *modelledNode) applyNow(shard uint32, cmd *storagev1.Command) (result fsm.Result) {
+	n.apply(n.shards[shard], []proposed{{shard, cmd, func(r fsm.Result, _ error) { result = r }}})()
+	return result
 }
 
 func (n *modelledNode) load() {
@@ -140,6 +158,9 @@ func (n *modelledNode) load() {
 
 // step plans and applies one entry for each shard, and also pays for the given number of calls.
 func (n *modelledNode) step(calls int) {
+	if n.clock.Sub(n.askedAt) >= n.askingRest && len(n.d.Wants()) > 0 {
+		n.askedAt, n.askingRest = n.clock, n.exchangePermits(n.applyNow).Rest(n.askingRest)
+	}
 	n.load()
 	n.createDue()
 	n.d.Plan()

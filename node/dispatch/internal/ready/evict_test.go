@@ -122,3 +122,15 @@ func TestALoadAfterAStepDown(t *testing.T) {
 		t.Errorf("the queue has %d references, want one", q.refs)
 	}
 }
+
+func TestRowsAreAccountedForWhenAnotherQueueNeedsMemory(t *testing.T) {
+	m := newModel(t, 0)
+	for i := range 200 {
+		m.add(readyRef(t, "unattended", "t", fmt.Sprint(i), fmt.Sprint(i)))
+	}
+	m.rest()
+	m.add(readyRef(t, "q", "t", "", "x"))
+	m.rest()
+	m.check("a load of another queue")
+	m.drain()
+}

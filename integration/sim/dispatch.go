@@ -32,6 +32,11 @@ type dispatcher struct {
 	linger time.Duration
 	// delayed holds the commands that wait for the next tick.
 	delayed map[*storagev1.Command]bool
+	// maxTimers is dispatch.Config.MaxTimers, or 0 for the default.
+	maxTimers int
+	// inFlight counts the proposals without a result. If isRebuilt is set, those of a predecessor may have been applied unnoticed.
+	inFlight  int
+	isRebuilt bool
 }
 
 // wait is a call that is blocked in poll.
@@ -49,7 +54,7 @@ func newDispatcher(n *node) *dispatcher {
 	c := n.c
 	cfg := c.dispatcherSettings()
 	cfg.Clock, cfg.Hint, cfg.Starved, cfg.IsAmbiguous = env{n}.Now, n.sendHint, n.permits.wake, isAmbiguous
-	d := &dispatcher{n: n, linger: cmp.Or(cfg.Linger, defaultLinger), delayed: map[*storagev1.Command]bool{}}
+	d := &dispatcher{n: n, linger: cmp.Or(cfg.Linger, defaultLinger), delayed: map[*storagev1.Command]bool{}, maxTimers: cfg.MaxTimers}
 	var err error
 	if d.real, err = dispatch.New(cfg, host{d}); err != nil {
 		c.fail("%s: %w", n, err)
@@ -69,6 +74,7 @@ func (n *node) rebuild() {
 		n.c.claims.excuse(w.claimID)
 	}
 	n.dispatcher = newDispatcher(n)
+	n.dispatcher.isRebuilt = true
 	for _, shard := range slices.Sorted(maps.Keys(n.leaderships)) {
 		n.dispatcher.real.Takeover(shard, n.leaderships[shard].term)
 	}
@@ -134,6 +140,9 @@ func (d *dispatcher) plan() {
 		l := d.n.leaderships[shard]
 		return l != nil && l.quarantined
 	})
+	if d.n.c.cfg.Saturated {
+		d.checkBacklogCounts()
+	}
 	d.next = next
 	sleep := d.real.PlanEntries(next)
 	d.next = nil
@@ -242,8 +251,7 @@ func (d *dispatcher) setInterest(store string, queues []string) {
 // eachWait calls fn for the blocked calls of the claims to which cmd leases work.
 func (d *dispatcher) eachWait(cmd *storagev1.Command, fn func(*wait)) {
 	for _, w := range d.waits {
-		demands := func(demand *storagev1.Demand) bool { return demand.ClaimId == w.claimID }
-		if cmd.GetClaim().GetClaimId() == w.claimID || slices.ContainsFunc(cmd.GetAdvance().GetDemand(), demands) {
+		if cmd.GetClaim().GetClaimId() == w.claimID {
 			fn(w)
 		}
 	}
@@ -256,6 +264,33 @@ func (d *dispatcher) countLeasedAtCreate(earlier []*storagev1.Command, leases []
 			if slices.ContainsFunc(leases, func(e *storagev1.Execution) bool { return e.JobId == job.JobId }) {
 				d.n.c.count(LeasedAtCreate)
 			}
+		}
+	}
+}
+
+// countFullDueSet counts an advance that names its timers while the shard has more due jobs than may wait.
+func (d *dispatcher) countFullDueSet(p dispatch.Proposal) {
+	if d.maxTimers > 0 && len(p.Command.Advance.Timers) > 0 && int(d.real.Deferred()[p.Shard])*len(d.n.leaderships) > d.maxTimers {
+		d.n.c.count(dueSetFull)
+	}
+}
+
+// imitateOlderRelease sometimes makes an advance lease jobs itself, as leaders did before claims could pick timers. The dispatcher
+// does not learn of those leases, so it is then replaced, as in an upgrade.
+func (d *dispatcher) imitateOlderRelease(p *dispatch.Proposal) {
+	c, done := d.n.c, p.Done
+	if c.level >= fsm.TimerPickLevel || c.atLevel(fsm.TimerPickLevel) || !c.chance(4) {
+		return
+	}
+	k := c.crew.newClaim("older")
+	p.Command.Advance.Demand = []*storagev1.Demand{{ClaimId: k.id, Worker: k.worker, Queues: k.queues, Max: uint32(k.max)}}
+	p.Command.Advance.Backlogged = [][]byte{fsm.ReadyPriorityPrefix("q0", 0)}
+	p.Done = func(r fsm.Result, err error) {
+		if done(r, err); len(r.Leases) > 0 {
+			c.count(BacklogBypassed)
+			c.crew.workAll(r.Leases)
+			d.isRebuilt = true
+			d.after(microsecond, d.n.rebuild)
 		}
 	}
 }
@@ -273,8 +308,13 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 			}
 		})
 		earlier := d.next[p.Shard]
+		if p.Command.Advance != nil {
+			d.countFullDueSet(p)
+			d.imitateOlderRelease(&p)
+		}
+		d.inFlight++
 		d.n.submit(replica.Proposal{Shard: p.Shard, Command: p.Command, Last: true}, func(r fsm.Result, err error) {
-			if !d.current() {
+			if d.inFlight--; !d.current() {
 				return
 			}
 			if isAmbiguous(err) {
@@ -283,9 +323,6 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 			d.countLeasedAtCreate(earlier, r.Leases)
 			if len(p.Command.GetAdvance().GetTimers()) > 0 && r.Fired > 0 {
 				d.n.c.count(FiredAhead)
-			}
-			if len(p.Command.GetAdvance().GetBacklogged()) > 0 && len(r.Leases) > 0 {
-				d.n.c.count(BacklogBypassed)
 			}
 			p.Done(r, err)
 			d.look()

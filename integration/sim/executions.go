@@ -97,6 +97,7 @@ func (in *entry) event(ev *storagev1.Event) {
 		x = &execution{createdIn: in.number}
 		if j := in.s.jobs[id.JobID]; j != nil && j.incarnation == id.Incarnation && id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
 			j.run = x
+			in.checkMissed(j, ev)
 		}
 		in.s.executions[id] = x
 		in.accepted(id)

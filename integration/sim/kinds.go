@@ -123,6 +123,14 @@ const (
 	BacklogBypassed
 	waitedForUpgrade
 	waitedAtHome
+	timerPicked
+	timerPickedUnderLimit
+	spillPostponed
+	keptFromMissing
+	dueSetFull
+	backlogTakenOver
+	backlogSplit
+	backlogUpgraded
 	allKinds
 )
 
@@ -152,7 +160,7 @@ func (k Kind) String() string {
 		"askings for permits", "starts under limits", "disks rolled back",
 		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
 		"levels raised in shards with jobs", "completions delayed", "jobs leased in the entry that created them",
-		"advances ahead of deferred jobs",
+		"advances that fired timers by key",
 		"creates that found their unique key held", "jobs debounced",
 		"attempts timed out", "executions cancelled in bulk", "jobs deleted in bulk", "dead letters requeued", "clusters restored",
 		"repairs of rows", "repairs of counters", "paths changed",
@@ -163,6 +171,8 @@ func (k Kind) String() string {
 		"blocked jobs started", "requeues that kept their position", "requeues at the end of a sequence", "jobs blocked across a split",
 		"workflow runs succeeded", "workflow runs cancelled", "runs finished after a split", "runs finished under another leader",
 		"fan-outs at their parallelism", "items retried by a requeue", "successful items kept by a requeue",
-		"advances that bypassed a backlog", "waits for a newer worker", "claims that waited at another node",
+		"leasing advances of older releases", "waits for a newer worker", "claims that waited at another node",
+		"timers leased by a pick", "timers leased under a limit", "postponed spills", "jobs that the stopped clock kept from being missed",
+		"spills from a full due set", "takeovers during a postponed spill", "splits during a postponed spill", "levels raised with a backlog",
 	}[k]
 }

@@ -83,6 +83,9 @@ func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 		if l := cmd.GetPutQueue().GetLimits(); l != nil && f.PermitsOutliveLimits {
 			l.Era = 1
 		}
+		if a := cmd.Advance; a != nil && f.backlogIgnored {
+			a.Defers = false
+		}
 		if q := cmd.PutQueue; q != nil && f.QueueTimeoutIgnored {
 			q.AttemptTimeoutMs = 0
 		}

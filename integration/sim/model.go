@@ -52,6 +52,7 @@ type shardModel struct {
 	limits     shardLimits
 	// standstills lists the stalls of the shard's leaders.
 	standstills []standstill
+	backlogs    []backlogRecord
 
 	level       uint32
 	quarantined bool
@@ -211,6 +212,8 @@ func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
 	in.audited(cmd.PutAudit)
 	in.noteKeyed(cmd.CreateJobs, r)
 	in.c.model.sequences.note(cmd.CreateJobs, r)
+	in.noteBacklog(cmd)
+	in.countTimerPicks(cmd.Claim, r)
 	in.granted(r.Leases)
 	in.schedules(cmd, in.stampMS, r)
 	for k, h := range cmd.GetHeartbeats().GetItems() {

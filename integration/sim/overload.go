@@ -22,6 +22,8 @@ type overload struct {
 	jobs []job
 	// budget is the number of jobs that may still be created. It bounds the cost of a run.
 	budget int
+	// maxPause is the longest time between the claims of the batch worker.
+	maxPause int64
 }
 
 // surge describes jobs that arrive together, in one shard or in all.
@@ -37,10 +39,17 @@ type surge struct {
 	recurringPercent int
 }
 
-const surgeInterval = 100 * millisecond
+const (
+	surgeInterval = 100 * millisecond
+	// nearlyMissedMS is the lead of jobs that are missed unless the leader soon fires them or records its backlog.
+	nearlyMissedMS = recordedWithinMS + 500 - fsm.MissedAfterMS
+)
 
 func startOverload(c *cluster) {
-	o := &overload{c: c, w: &c.crew, budget: c.cfg.Steps / 40}
+	o := &overload{c: c, w: &c.crew, budget: c.cfg.Steps / 30, maxPause: oneOf[int64](c, 40, 400, 800) * millisecond}
+	if c.cfg.Quiet {
+		c.watchTimers(nil)
+	}
 	c.after(c.between(second, 2*second), o.beginSurge)
 	c.after(c.between(second, 2*second), o.work)
 	c.after(2*second, o.changeOverdueJob)
@@ -58,7 +67,7 @@ func (o *overload) switchBusy() {
 	}
 	c.after(c.between(10*millisecond, 400*millisecond), o.switchBusy)
 	if n := c.anyNode(); n.live() {
-		n.dispatcher.real.SetBusy(c.rng.IntN(4) > 0)
+		n.dispatcher.real.SetBusy(c.rng.IntN(8) > 0)
 		n.dispatcher.look()
 	}
 }
@@ -71,7 +80,7 @@ func (o *overload) beginSurge() {
 	}
 	s := &surge{
 		shards: []uint32{c.randomShard()}, flow: o.randomFlow(), mixedOneIn: oneOf(c, 1, 4, 20), recurringPercent: oneOf(c, 0, 5, 30),
-		leadMS: oneOf[int64](c, 0, 300, 1000, -2000, 1000-fsm.MissedAfterMS), spreadMS: oneOf[int64](c, 0, 100, 500),
+		leadMS: oneOf[int64](c, 0, 300, 1000, -2000, nearlyMissedMS, nearlyMissedMS), spreadMS: oneOf[int64](c, 0, 100, 500),
 	}
 	if c.rng.IntN(3) == 0 {
 		s.shards = c.shardIDs()
@@ -161,9 +170,9 @@ func (o *overload) work() {
 	c, w := o.c, o.w
 	k := w.newClaim("batch")
 	k.queues, k.max = []string{"q0", "q1", limitedQueue}, oneOf(c, 4, 8, 16)
-	pause := c.between(millisecond, 40*millisecond)
+	pause := c.between(millisecond, o.maxPause)
 	if !c.busy { // A few large claims are the cheapest way to drain the backlog.
-		k.max, pause = 500, 10*pause
+		k.max, pause = 500, c.between(millisecond, 400*millisecond)
 	}
 	w.claim(k, true, func(leases []*storagev1.Execution) {
 		done := map[uint32][]*storagev1.Execution{}

@@ -46,6 +46,7 @@ var plantedFaults = []plantedFault{
 	{"QueueTimeoutIgnored", Faults{QueueTimeoutIgnored: true}, "T1: ", 3},
 	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 6},
 	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 5},
+	{"BacklogIgnored", Faults{backlogIgnored: true}, "D1: ", 1},
 }
 
 // plantedSplitFaults need runs with splits.
@@ -78,6 +79,7 @@ func (p plantedFault) requireCaught(t *testing.T) {
 		cfg := Config{
 			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
 			NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p), Workflows: slices.Contains(plantedWorkflowFaults, p),
+			Saturated: p.faults.backlogIgnored,
 		}
 		first, err := Run(cfg)
 		if err == nil {

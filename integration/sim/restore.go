@@ -102,7 +102,7 @@ func (m *model) restored(backup map[uint32]fsm.Reader) {
 		s.noteRetries(backup[shard])
 		wasDamaged := s.damage.covers(s.index)
 		s.index, s.term, s.offset, s.standstills, s.damage, s.cancelledHeirs = 0, 0, 0, nil, nil, nil
-		s.quarantined, s.level = true, fsm.MaxLevel
+		s.quarantined, s.level, s.backlogs = true, fsm.MaxLevel, nil
 		if wasDamaged {
 			s.damage.begin(0)
 		}

@@ -11,9 +11,9 @@ import (
 )
 
 // These are the time limits of the liveness check L1. After faults stop, every shard must be served within ledWithin, no timer
-// may be overdue by more than dueWithin, and all work must finish within endedWithin. L1 asks for shards to be served within 3
-// s, and nearly all are. ledWithin is longer because raft's election timeout (up to 2 s), the vote, and the delay of a node
-// that has just lost its disk can add up to slightly more.
+// may be overdue by more than dueWithin unless it waits for a worker,
+// and all work must finish within endedWithin. L1 asks for shards to be served within 3 s, and nearly all are. ledWithin is longer
+// because raft's election timeout (up to 2 s), the vote, and the delay of a node that has just lost its disk can add up to slightly more.
 const (
 	ledWithin   = 6 * second
 	dueWithin   = 5 * second
@@ -55,9 +55,7 @@ func (c *cluster) settle() {
 		}
 		if passed > ledWithin+dueWithin {
 			c.planeBack()
-			c.punctual()
-			c.model.overdue(c.trueMS() - dueWithin/millisecond)
-			if led && finished && c.ended() {
+			if hasBacklog := c.punctual(); !hasBacklog && led && finished && c.ended() {
 				c.report.EndedMS = passed / millisecond
 				break
 			}
@@ -135,18 +133,22 @@ func (c *cluster) led() bool {
 	return true
 }
 
-// punctual checks L1: no due timer stays unfired for long.
-func (c *cluster) punctual() {
+// punctual checks L1 and S4: no due timer stays unfired for long, unless its job waits for a worker. It reports whether any does.
+func (c *cluster) punctual() (hasBacklog bool) {
+	beforeMS := c.trueMS() - dueWithin/millisecond
 	for _, shard := range c.shardIDs() {
 		n := c.leader(shard)
 		if n == nil {
 			continue
 		}
-		fsm.ScanTimers(n.rows(shard), 0, c.trueMS()-dueWithin/millisecond, func(t fsm.TimerRef) bool {
-			c.fail("L1: shard %d: a timer of kind %d is due since %d ms", shard, t.Kind, c.trueMS()-t.AtMS)
-			return false
-		})
+		late, waiting := n.overdueTimers(shard, beforeMS)
+		if len(late) > 0 {
+			c.fail("L1: shard %d: timer %q is overdue", shard, late[0])
+		}
+		c.model.overdue(shard, beforeMS, waiting)
+		hasBacklog = hasBacklog || len(waiting) > 0
 	}
+	return hasBacklog
 }
 
 // left describes what prevents the run from ending, or returns "" if nothing does.

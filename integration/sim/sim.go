@@ -122,6 +122,8 @@ type Faults struct {
 	ParallelismIgnored bool
 	// RequeueRepeatsItems makes a requeue take successful items for failed ones.
 	RequeueRepeatsItems bool
+	// backlogIgnored keeps the clock for missed jobs running while a leader postpones spills.
+	backlogIgnored bool
 }
 
 // Report summarizes a run.

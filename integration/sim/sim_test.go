@@ -55,7 +55,7 @@ func configOf(seed uint64) Config {
 	if cfg.isWide = seed > fixedSeeds && !cfg.Splits && !cfg.Regions && oneIn(2); cfg.isWide { // and homes_test.go
 		cfg.Steps *= wideSteps
 	}
-	cfg.Saturated = seed%7 < 2
+	cfg.Saturated = seed%7 < 2 || cfg.Splits && seed%2 == 1
 	if *verbose {
 		cfg.Log = os.Stdout
 	}

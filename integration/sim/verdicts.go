@@ -191,13 +191,11 @@ func (in *entry) verdict(s *series, jobID string, from, to int64, count uint64) 
 	s.afterMS = max(s.afterMS, to)
 }
 
-// overdue checks S4: every occurrence of an unpaused job that was due before beforeMS has a verdict.
-func (m *model) overdue(beforeMS int64) {
-	for _, shard := range m.c.shardIDs() {
-		for id, s := range m.shards[shard].series {
-			if at, ok := s.next(m.c); ok && !s.paused && !s.parked && at < beforeMS {
-				m.c.fail("S4: shard %d: %s has no verdict on %d, which fell due before %d", shard, id, at, beforeMS)
-			}
+// overdue checks S4: every occurrence that was due before beforeMS has a verdict, unless its job is paused or waiting for a worker.
+func (m *model) overdue(shard uint32, beforeMS int64, waiting map[string]bool) {
+	for id, s := range m.shards[shard].series {
+		if at, ok := s.next(m.c); ok && !s.paused && !s.parked && !waiting[id] && at < beforeMS {
+			m.c.fail("S4: shard %d: %s has no verdict on %d, which fell due before %d", shard, id, at, beforeMS)
 		}
 	}
 }

@@ -36,7 +36,11 @@ func (w *crew) newClaim(worker string) claim {
 func (w *crew) poll(worker string) {
 	w.claim(w.newClaim(worker), true, func(leases []*storagev1.Execution) {
 		w.workAll(leases)
-		w.c.after(w.c.between(millisecond, 50*millisecond), func() { w.poll(worker) })
+		pause := w.c.between(millisecond, 50*millisecond)
+		if w.c.cfg.Saturated {
+			pause *= 15 // so that a small backlog lasts for seconds
+		}
+		w.c.after(pause, func() { w.poll(worker) })
 	})
 }
 

@@ -7,8 +7,24 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// One tenant's jobs fall due faster than workers take them, so that leaders defer them. A leader crashes meanwhile.
-func TestASmallTenantIsOnTimeBesideDeferredJobs(t *testing.T) {
+// Without faults, the checks D1 and D2 allow no missed job and no late timer.
+func TestOverloadAloneMissesNoJobAndDelaysNoOtherTimer(t *testing.T) {
+	testtier.Slow(t)
+	var total Report
+	for seed := range uint64(4) {
+		r, err := Run(Config{Seed: seed, Steps: 15_000, Quiet: true, Saturated: true, SmallLimits: seed%2 == 0, Workflows: seed >= 2})
+		if err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+		total.add(r)
+	}
+	if total.Count(keptFromMissing) == 0 {
+		t.Error("no job waited long enough to be missed")
+	}
+}
+
+// One tenant's jobs fall due faster than workers take them, so that leaders postpone their spill. A leader crashes meanwhile.
+func TestASmallTenantIsOnTimeBesideABacklogOfTimers(t *testing.T) {
 	testtier.Slow(t)
 	for seed := range uint64(2) {
 		playOn(t, 3, Config{Seed: seed, Quiet: true, Saturated: true}, func(s *script) {
@@ -26,8 +42,8 @@ func TestASmallTenantIsOnTimeBesideDeferredJobs(t *testing.T) {
 					started++
 				}
 			}
-			if ahead := s.report.Count(FiredAhead); started != small || ahead < small/2 || len(g.got) > large/2 {
-				s.t.Fatalf("seed %d: of %d leases, %d are the small tenant's and on time; %d timers fired ahead", seed, len(g.got), started, ahead)
+			if picked := s.report.Count(timerPicked); started != small || picked < len(g.got) || len(g.got) > large/2 {
+				s.t.Fatalf("seed %d: of %d leases, %d are the small tenant's and on time; %d had no ready row", seed, len(g.got), started, picked)
 			}
 			s.crashLeader(s.shardIDs()[0])
 			s.until("nearly all jobs have started", func() bool { return len(g.got) > large-100 }) // the crash may keep some leases
@@ -35,8 +51,8 @@ func TestASmallTenantIsOnTimeBesideDeferredJobs(t *testing.T) {
 	}
 }
 
-// One tenant's backlog is ready before the workers arrive, so that another tenant's jobs bypass it. A leader crashes meanwhile.
-func TestASmallTenantBypassesAReadyBacklog(t *testing.T) {
+// One tenant's backlog is ready before the workers arrive, and another tenant's jobs need no ready rows. A leader crashes meanwhile.
+func TestASmallTenantIsLeasedFromTimersBesideAReadyBacklog(t *testing.T) {
 	testtier.Slow(t)
 	playOn(t, 3, Config{Seed: 1, Quiet: true, Saturated: true}, func(s *script) {
 		const large, small = 8000, 200
@@ -47,21 +63,24 @@ func TestASmallTenantBypassesAReadyBacklog(t *testing.T) {
 		})
 		s.until("the small tenant's first job is due", func() bool { return s.trueMS() > first })
 		g := s.gang(30/len(s.shardIDs()), storagev1.Outcome_OUTCOME_SUCCEEDED)
-		s.until("jobs bypass the backlog", func() bool { return s.report.Count(BacklogBypassed) > 10 })
+		s.until("half of its jobs are leased from timers", func() bool { return s.report.Count(timerPicked) > small/2 })
+		if len(g.got) > large/2 {
+			s.t.Fatalf("the small tenant has waited for %d leases", len(g.got))
+		}
 		s.crashLeader(s.shardIDs()[0])
 		s.until("nearly all jobs have started", func() bool { return len(g.got) > large+small-100 }) // the crash may keep some leases
 	})
 }
 
 // The jobs would be skipped if they counted as missed. A leader crashes when they are over a minute late.
-func TestDeferredJobsAreNotMissedAcrossAFailover(t *testing.T) {
+func TestJobsInTheDueSetAreNotMissedAcrossAFailover(t *testing.T) {
 	testtier.Slow(t)
 	playOn(t, 3, Config{Seed: 1, Quiet: true, Saturated: true}, func(s *script) {
 		const jobs = 20_000
 		g := s.gang(30/len(s.shardIDs()), storagev1.Outcome_OUTCOME_SUCCEEDED)
 		first := s.trueMS() + 10_000
 		s.createMany(jobs/2, func(_ int, item *storagev1.CreateJob) { item.Schedule.AtMs = first })
-		s.until("jobs are deferred", func() bool { return s.trueMS() > first+1000 })
+		s.until("the spill is postponed", func() bool { return s.trueMS() > first+1000 })
 		oldMS := s.trueMS() - 57_000
 		s.createMany(jobs/2, func(_ int, item *storagev1.CreateJob) {
 			item.JobId, item.Schedule.AtMs, item.CatchUp = "old"+item.JobId, oldMS, storagev1.CatchUp_CATCH_UP_NONE
@@ -72,7 +91,7 @@ func TestDeferredJobsAreNotMissedAcrossAFailover(t *testing.T) {
 			deferred += n.dispatcher.real.Deferred()[s.shardIDs()[0]]
 		}
 		if int(deferred) <= jobs/2/len(s.shardIDs()) {
-			s.t.Fatalf("only %d jobs are deferred, after %d leases", deferred, len(g.got))
+			s.t.Fatalf("only %d jobs are in the due set, after %d leases", deferred, len(g.got))
 		}
 		s.crashLeader(s.shardIDs()[0])
 		s.until("nearly all jobs have started", func() bool { return len(g.got) > jobs-100 }) // the crash may keep some leases

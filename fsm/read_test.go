@@ -220,6 +220,12 @@ func TestEffects(t *testing.T) {
 	if fx := do("cancel execution=b/2/s@13s"); len(fx.Unready) != 1 {
 		t.Errorf("cancel of a ready one: %+v", fx)
 	}
+	do("create id=held at=13s")
+	do("advance")
+	do("pause id=held")
+	if fx := do("claim worker=w"); len(fx.Unready) != 1 {
+		t.Errorf("claim of a paused job: %+v", fx)
+	}
 	if fx := do("queue name=q version=3 paused"); !fx.SettingsChanged {
 		t.Errorf("queue: %+v", fx)
 	}

@@ -59,5 +59,7 @@ func (s *Starter) claimReady(c *storagev1.Claim, key []byte) {
 	if s.mayStart(e) && !s.expireLateRun(e) {
 		s.Permits.Charge(e)
 		s.lease(e, c.ClaimId, c.Worker, c.LeaseMs)
+	} else { // The dispatcher cannot tell this from a pick that is still ready.
+		s.Tx.Effects.Unready = append(s.Tx.Effects.Unready, key)
 	}
 }

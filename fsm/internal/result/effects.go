@@ -41,7 +41,7 @@ type Effects struct {
 	// Ready executions that were added, in the order they became ready.
 	Ready []ReadyRef
 	// Unready are the keys of ready rows that were removed other than by a claim's
-	// picks.
+	// leases.
 	Unready [][]byte
 	// Cancels are leased executions whose workers should be asked to stop.
 	Cancels []LeaseRef

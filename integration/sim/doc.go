@@ -20,7 +20,7 @@
 // # Overload
 //
 // With Config.Saturated, surges of jobs fall due faster than workers take them, the nodes' busy signals switch on and off, and an
-// operator changes overdue jobs (overload.go).
+// operator changes overdue jobs (overload.go). overload_checks.go has the checks of the resulting backlogs.
 //
 // # Splits
 //

@@ -29,8 +29,16 @@ func (w *crew) operateSplits() {
 	}
 	c.after(c.between(50*millisecond, 400*millisecond), w.operateSplits)
 	if n := oneOf(c, c.nodes...); n.live() && len(c.shardIDs()) < maxShards {
-		n.spawn(func() { n.startSplit(c.randomShard()) })
+		// In a saturated run, the operator usually waits for a backlog.
+		if parent := c.randomShard(); !c.cfg.Saturated || c.hasPostponedSpill(parent) || c.rng.IntN(10) == 0 {
+			n.spawn(func() { n.startSplit(parent) })
+		}
 	}
+}
+
+func (c *cluster) hasPostponedSpill(shard uint32) bool {
+	n := c.leader(shard)
+	return n != nil && fsm.IsDeferring(fsm.ReadMeta(n.rows(shard)), n.clockMS())
 }
 
 // startSplit serves an operator's request, which may be refused. It must run as a task.

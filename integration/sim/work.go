@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -160,6 +161,9 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 		done.Result = stepResult(e)
 	}
 	takes := c.between(millisecond, 600*millisecond)
+	if strings.HasPrefix(e.JobId, surgePrefix) {
+		takes /= 10 // so that a backlog drains soon even under a concurrency limit
+	}
 	beats := true
 	if c.chance(4) {
 		takes = c.between(second, 5*second)

@@ -56,7 +56,7 @@ func identityOfExecution(e *storagev1.Execution) fsm.Identity {
 
 // checkMissed checks D1 at the first event of an unchanged one-shot job of a surge: waiting for a worker never makes it missed.
 func (in *entry) checkMissed(j *jobModel, ev *storagev1.Event) {
-	if !strings.HasPrefix(ev.JobId, surgePrefix) || j.changed != j.created || in.s.series[ev.JobId] != nil || in.s.quarantined {
+	if !strings.HasPrefix(ev.JobId, surgePrefix) || ev.JobVersion != 1 || in.s.series[ev.JobId] != nil || in.s.quarantined {
 		return
 	}
 	missedMS := ev.NominalMs + fsm.MissedAfterMS
@@ -75,8 +75,9 @@ func (in *entry) checkMissed(j *jobModel, ev *storagev1.Event) {
 // have no other effect and that the shard has stopped its clock for missed jobs. waiting has the ids of their jobs.
 func (n *node) overdueTimers(shard uint32, beforeMS int64) (late []string, waiting map[string]bool) {
 	rows := n.rows(shard)
-	meta := fsm.ReadMeta(rows)
-	mayWait := meta.GetLevel() >= fsm.TimerPickLevel && fsm.IsDeferring(meta, n.clockMS())
+	// A cron job that has waited beyond its horizon gets an overdue timer, possibly just after the backlog has ended.
+	isRecent := func(b backlogRecord) bool { return b.stampMS >= beforeMS }
+	mayWait := fsm.IsDeferring(fsm.ReadMeta(rows), n.clockMS()) || slices.ContainsFunc(n.c.model.shards[shard].backlogs, isRecent)
 	waiting = map[string]bool{}
 	rows.Scan([]byte{fsm.KindTimer}, []byte{fsm.KindTimer + 1}, func(key, value []byte) bool {
 		t, err := fsm.DecodeTimer(key, value)

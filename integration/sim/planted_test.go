@@ -25,13 +25,13 @@ type plantedFault struct {
 }
 
 var plantedFaults = []plantedFault{
-	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 190},
+	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 201},
 	{"ReplyBeforeSync", Faults{Replica: replica.Faults{ReplyBeforeSync: true}}, "", 1},
-	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 12},
-	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 3},
+	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 14},
+	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 5},
 	{"ReusedReplicaID", Faults{Replica: replica.Faults{ReusedReplicaID: true}}, "", 2},
 	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 24},
-	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 12},
+	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 24},
 	{"ClaimsSkipShards", Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ", 1},
 	{"RollbackUnchecked", Faults{RollbackUnchecked: true}, "", 1},
 	{"StaleTokenAccepted", Faults{StaleTokenAccepted: true}, "", 3},

@@ -239,3 +239,13 @@ func TestHelp(t *testing.T) {
 		return strings.Join(kept, "\n") + "\n"
 	})
 }
+
+func TestHelpIgnoresTheArgumentsOfACommand(t *testing.T) {
+	for line, same := range map[string]string{
+		"bench due --help": "bench --help", "bench -h all": "bench --help", "help bench peak": "bench --help", "jobs get a -h": "jobs get --help",
+	} {
+		if got := session(t.Context(), nil, strings.Fields(line), nil); got != session(t.Context(), nil, strings.Fields(same), nil) {
+			t.Errorf("%s: %s", line, got)
+		}
+	}
+}

@@ -24,6 +24,7 @@ func Arrange(app *cli.App, args []string) []string {
 	out := []string{args[0]}
 	commands, flags, runsProgram := app.Commands, slices.Concat(flags.Build(CommonFlags(timeoutFlag)), app.Flags), false
 	var options, positional []string
+	wantsHelp := false
 	for i := 1; i < len(args); i++ {
 		arg := args[i]
 		switch {
@@ -39,6 +40,7 @@ func Arrange(app *cli.App, args []string) []string {
 				arg = name + "=" + parserValue(flags, name, value)
 			}
 			options = append(options, arg)
+			wantsHelp = wantsHelp || arg == "--help" || arg == "-h"
 			if i+1 < len(args) && takesValue(flags, arg) {
 				i++
 				options = append(options, parserValue(flags, arg, args[i]))
@@ -46,7 +48,7 @@ func Arrange(app *cli.App, args []string) []string {
 		default:
 			if arg == "help" && commands != nil && len(positional) == 0 {
 				// "help jobs create" and "jobs help create" are "jobs create --help".
-				options = append(options, "--help")
+				options, wantsHelp = append(options, "--help"), true
 				continue
 			}
 			if runsProgram {
@@ -65,6 +67,9 @@ func Arrange(app *cli.App, args []string) []string {
 		}
 	}
 	out = append(out, options...)
+	if wantsHelp && len(commands) == 0 {
+		return out // the parser would take an argument for a help topic
+	}
 	if slices.ContainsFunc(positional, func(s string) bool { return len(s) > 1 && s[0] == '-' }) {
 		out = append(out, "--")
 	}

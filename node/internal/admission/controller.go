@@ -94,7 +94,8 @@ func newQuotas(local *hosted.Shards, clustered bool) *quotas {
 			})
 			return refs, err
 		},
-		unread: map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{}, reported: map[string]map[string]*reportedUsage{},
+		dueTimers: func(tenant string) int64 { return local.Dispatcher.Due().TimersOf(tenant) },
+		unread:    map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{}, reported: map[string]map[string]*reportedUsage{},
 		taken: map[string]*reservation{},
 	}
 	q.partial.Store(!clustered)

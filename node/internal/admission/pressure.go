@@ -191,8 +191,8 @@ func (c *Controller) shedLevels() (s shedLevels, err error) {
 	return s, err
 }
 
-// firingLag returns how far firing is behind: an upper bound on the age of the oldest due timer. It is capped at the time for which the shard
-// has continuously had due timers on this node, so that timers that fell due during an outage do not cause shedding at once.
+// firingLag returns how far firing is behind: an upper bound on the age of the oldest timer that waits for the node rather than for a worker.
+// It counts only since the shard fell behind on this node, so that timers that fell due during an outage do not cause shedding at once.
 func (c *Controller) firingLag() (most time.Duration, err error) {
 	if !c.Local.Clock.MayFire() {
 		return 0, nil
@@ -210,10 +210,17 @@ func (c *Controller) firingLag() (most time.Duration, err error) {
 	return most, nil
 }
 
-// agedQueues returns the shed level of each queue whose oldest ready execution has waited longer than the queue allows.
+// agedQueues returns the shed level of each queue whose oldest ready execution or due job has waited longer than the queue allows.
 func (c *Controller) agedQueues() (map[string]int, error) {
 	p := c.pressure
-	var aged map[string]int
+	aged := map[string]int{}
+	note := func(queue string, sinceMS int64) {
+		if bound, ok := p.bounds[queue]; ok {
+			if refused := refusedByAge(c.Local.Clock.Now()-sinceMS, bound); refused > aged[queue] {
+				aged[queue] = refused
+			}
+		}
+	}
 	for _, s := range c.Local.Host.Status() {
 		if !s.Established {
 			continue
@@ -225,22 +232,19 @@ func (c *Controller) agedQueues() (map[string]int, error) {
 		} else if err != nil || len(p.bounds) == 0 {
 			return nil, err
 		}
-		for queue, bound := range p.bounds {
+		for queue := range p.bounds {
 			since, ok := int64(0), false
 			c.Local.CorruptRows.Observe(s.Shard, shard.CatchCorrupt(func() { since, ok = fsm.OldestReady(r, queue, agedFlows) }))
-			if !ok {
-				continue
-			}
-			if refused := refusedByAge(c.Local.Clock.Now()-since, bound); refused > aged[queue] {
-				if aged == nil {
-					aged = map[string]int{}
-				}
-				aged[queue] = refused
+			if ok {
+				note(queue, since)
 			}
 		}
 		if err := r.Err(); err != nil {
 			return nil, err
 		}
+	}
+	for queue, sinceMS := range c.Local.Dispatcher.Due().OldestTimers() {
+		note(queue, sinceMS)
 	}
 	return aged, nil
 }

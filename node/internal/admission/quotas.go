@@ -37,6 +37,8 @@ type quotas struct {
 	self   string
 	shards *shard.LiveMap
 	read   func(shard uint32) ([]fsm.UsageRef, error)
+	// dueTimers counts a tenant's due jobs that the usage rows do not count as ready yet. It locks the dispatcher, after mu.
+	dueTimers func(tenant string) int64
 	// leaderOf returns the store that leads a shard, or "".
 	leaderOf func(shard uint32) string
 	// uncounted wakes Controller.CountUsage.
@@ -283,6 +285,9 @@ func (q *quotas) ledOf(tenant string) (s balance) {
 		if ref := refs[tenant]; ref.Usage != nil && (split == nil || !q.split.hasChild(id)) {
 			s.add(new(balanceOf(ref)))
 		}
+	}
+	if s.quota.GetMaxReadyExecutions() > 0 {
+		s.usage.ReadyExecutions += q.dueTimers(tenant)
 	}
 	return s
 }

@@ -33,7 +33,8 @@ func newQuotaScene() *quotaScene {
 	s.quotas = &quotas{
 		self: "here", uncounted: loop.NewSignal(), unread: map[uint32]uint64{}, led: map[uint32]map[string]fsm.UsageRef{},
 		reported: map[string]map[string]*reportedUsage{}, taken: map[string]*reservation{},
-		read: func(shard uint32) ([]fsm.UsageRef, error) { return s.rows[shard], s.fail },
+		read:      func(shard uint32) ([]fsm.UsageRef, error) { return s.rows[shard], s.fail },
+		dueTimers: func(string) int64 { return 0 },
 	}
 	return s
 }

@@ -278,6 +278,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	})
 	dispatching := dispatch.Config{
 		Logger: n.logger, Starved: s.permits.Starved, Tick: tuning.FireTick, SlowTick: tuning.SlowFireTick,
+		MaxTimers:   tuning.MaxTimers(n.cfg.DueJobsBytes),
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
 	}
 	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Failed: n.local.CorruptRows.Observe, Logger: n.logger}
@@ -326,6 +327,7 @@ func (n *Node) assembleAdmin(s *services) {
 		Router: s.gateway.Router, Alarms: s.alarms, NotReady: s.readiness.Reasons, Role: n.member.Role, IsController: s.controller.Active,
 		ZoneDataStale: n.zones.IsStale, Clustered: n.cfg.clustered(), VirtualClock: n.cfg.virtual(), Workers: &roster.Table{},
 		Locality: n.cfg.locality(), ControlMembers: n.member.LocalMembers,
+		Due: &admin.DueJobs{Reporter: n.local.Dispatcher.Due(), Clock: n.local.Clock},
 	}
 	s.verifier = &admin.Verifier{
 		Local: n.local, Checker: s.checker, Proposer: s.gateway, Router: s.gateway.Router, Status: s.status, Logger: n.logger,

@@ -74,6 +74,9 @@ type Config struct {
 	CacheBytes    int64
 	MemTableBytes int64
 	RowCacheBytes int64
+	// DueJobsBytes limits the memory for due jobs that wait for a worker. Further ones are stored as ready executions, which takes more
+	// CPU. Zero or less means enough for a million jobs, which is also the most.
+	DueJobsBytes int64
 	// MaxPayloadBytes limits the size of a payload. It can be at most 1 MiB.
 	MaxPayloadBytes int
 	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. Zero means no limit.

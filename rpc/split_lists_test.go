@@ -212,7 +212,7 @@ func TestASplitDuringAReadDoesNotChangeItsResult(t *testing.T) {
 			return must(new(query.QueueCounter).Queue(ctx, s.node, limits.DefaultName, query.CountMode{Stale: true}, 1)).Backlog(limits.DefaultName)
 		},
 		"drain": func(s *splitScene) any {
-			return must(query.DrainingBacklog(ctx, s.node, "unserved", query.CountMode{}))
+			return must(query.DrainingBacklog(ctx, s.node, "unserved", query.CountMode{}, 0))
 		},
 		"dead letters": func(s *splitScene) any {
 			return must(s.services.backlog.GroupDeadLetters(ctx, &carillonv1.GroupDeadLettersRequest{}))

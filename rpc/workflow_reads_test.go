@@ -72,7 +72,7 @@ func TestAResumePreviewCountsStepsButNotTheirRun(t *testing.T) {
 func TestAQueueIsNotDrainedBeforeTheStepsOfARunReachIt(t *testing.T) {
 	s := newScene(t, 1)
 	s.startFanOut(1)
-	left := must(query.CountLeft(t.Context(), s.b, []string{"default", "mail", "other"}, query.CountMode{}))
+	left := must(query.CountLeft(t.Context(), s.b, []string{"default", "mail", "other"}, query.CountMode{}, s.b.now))
 	if left["default"].Waiting != 1 || left["mail"].Waiting != 1 || left["other"].Waiting != 0 {
 		t.Errorf("got %v", left)
 	}

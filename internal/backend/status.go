@@ -1,6 +1,10 @@
 package backend
 
-import "context"
+import (
+	"context"
+
+	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+)
 
 // StatusReporter describes the cluster.
 type StatusReporter interface {
@@ -107,6 +111,8 @@ type NodeStatus struct {
 	ZoneDataStale bool
 	// Region and Zone are the node's locality. Either may be empty.
 	Region, Zone string
+	// Behind is nil unless the node is behind with starting jobs.
+	Behind *clusterv1.NodeBacklog
 }
 
 // ShardStatus describes one shard at its leader.

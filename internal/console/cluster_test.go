@@ -103,3 +103,10 @@ func TestTheClusterPageShowsTheRecoveryPoint(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterPageNamesTheNodesThatAreBehind(t *testing.T) {
+	page := clusterPageFor(t, &v1.GetClusterResponse{Nodes: []*v1.Node{{Name: "n1"}, {Name: "n2", Behind: &v1.NodeBacklog{Jobs: 9}}}})
+	if strings.Count(page, "A node is overloaded") != 1 || !strings.Contains(page, "n2 is 9 jobs") {
+		t.Error(page)
+	}
+}

@@ -22,6 +22,7 @@ const timeLayout = "2006-01-02 15:04:05"
 var templateFuncs = template.FuncMap{
 	"asset":    assetAddress,
 	"badge":    badgeOf,
+	"behind":   statename.Behind,
 	"blocked":  statename.BlockedJobs,
 	"bytes":    func(n any) string { return formatBytes(reflect.ValueOf(n).Convert(reflect.TypeFor[int64]()).Int()) },
 	"count":    formatCount,

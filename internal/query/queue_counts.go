@@ -90,6 +90,7 @@ func (c *QueueCounts) Backlog(queue string) *carillonv1.QueueBacklog {
 	b.ReadyIsMore = b.ReadyIsMore || c.moreDeferred
 	b.Running, b.RunningIsMore = n[fsm.CountedRunning], c.more[fsm.CountedRunning]
 	b.Retrying, b.RetryingIsMore = n[fsm.CountedRetrying], c.more[fsm.CountedRetrying]
+	b.Retrying -= min(b.Retrying, c.ready[queue].retries)
 	b.Dead, b.DeadIsMore = n[fsm.CountedDead], c.more[fsm.CountedDead]
 	b.Blocked, b.BlockedIsMore = n[fsm.CountedBlocked], c.more[fsm.CountedBlocked]
 	b.StalledSequences, b.StalledSequencesIsMore = n[fsm.CountedStalled], c.more[fsm.CountedStalled]

@@ -12,25 +12,25 @@ import (
 const maxLeftCounted = 10_000
 
 // CountLeft returns the remaining work of each of the draining queues.
-func CountLeft(ctx context.Context, s shard.Source, queues []string, mode CountMode) (map[string]*carillonv1.QueueLeft, error) {
+func CountLeft(ctx context.Context, s shard.Source, queues []string, mode CountMode, nowMS int64) (map[string]*carillonv1.QueueLeft, error) {
 	if len(queues) == 0 {
 		return nil, nil
 	}
-	left, _, err := countLeft(ctx, s, queues, mode, func(fsm.Reader) []readyCount { return nil })
+	left, _, err := countLeft(ctx, s, queues, mode, nowMS, func(fsm.Reader) []readyCount { return nil })
 	return left, err
 }
 
 // DrainingBacklog returns the ready executions and the remaining work of a draining queue, from the same snapshots.
-func DrainingBacklog(ctx context.Context, s shard.Source, queue string, mode CountMode) (*carillonv1.QueueBacklog, error) {
+func DrainingBacklog(ctx context.Context, s shard.Source, queue string, mode CountMode, nowMS int64) (*carillonv1.QueueBacklog, error) {
 	most := readyLimitsFor(len(s.Shards()), false)
-	left, ready, err := countLeft(ctx, s, []string{queue}, mode, func(r fsm.Reader) []readyCount { return countReady(r, queue, most) })
+	left, ready, err := countLeft(ctx, s, []string{queue}, mode, nowMS, func(r fsm.Reader) []readyCount { return countReady(r, queue, most) })
 	backlog := ready.backlog(queue)
 	backlog.Left = left[queue]
 	return backlog, err
 }
 
 func countLeft(
-	ctx context.Context, s shard.Source, queues []string, mode CountMode, readReady func(fsm.Reader) []readyCount,
+	ctx context.Context, s shard.Source, queues []string, mode CountMode, nowMS int64, readReady func(fsm.Reader) []readyCount,
 ) (map[string]*carillonv1.QueueLeft, readySums, error) {
 	type part struct {
 		left  map[string]*fsm.QueueLeft
@@ -44,7 +44,14 @@ func countLeft(
 	read := shard.Reading(s, mode.Stale, func(_ uint32, r fsm.Reader) (part, error) {
 		left := newLeft(queues)
 		fsm.CountLeft(r, left, func(rows int) bool { return ctx.Err() != nil || !mode.Exact && rows >= maxRows })
-		return part{left, readReady(r)}, ctx.Err()
+		deferred, more := countDeferred(r, fsm.ReadMeta(r), nowMS, readyLimitsFor(len(s.Shards()), mode.Exact).queue)
+		for i, due := range deferred {
+			deferred[i].more = more
+			if l := left[due.name]; l != nil {
+				l.Waiting -= min(l.Waiting, due.oneShots+due.retries)
+			}
+		}
+		return part{left, append(readReady(r), deferred...)}, ctx.Err()
 	})
 	sum, err := shard.WithMap(s, func(m *shard.Map) (total, error) {
 		sum := total{newLeft(queues), readySums{}}

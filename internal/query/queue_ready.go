@@ -28,6 +28,8 @@ type readyCount struct {
 	ready    uint64
 	more     bool // ready is only a lower bound
 	oldestMS int64
+	// oneShots and retries count those that are still timers, which other counts take for waiting or retrying.
+	oneShots, retries uint64
 }
 
 func (w *readyCount) add(other *readyCount) {
@@ -35,6 +37,8 @@ func (w *readyCount) add(other *readyCount) {
 		w.oldestMS = other.oldestMS
 	}
 	w.ready += other.ready
+	w.oneShots += other.oneShots
+	w.retries += other.retries
 	w.more = w.more || other.more
 }
 
@@ -95,7 +99,15 @@ func countDeferred(r fsm.Reader, meta *storagev1.Meta, nowMS int64, limit int) (
 	sums, read := readySums{}, 0
 	fsm.ScanTimers(r, meta.LowWaterMs, max(meta.LowWaterMs, nowMS+1), func(t fsm.TimerRef) bool {
 		if read++; read <= limit && t.Queue != "" {
-			sums.add([]readyCount{{name: t.Queue, ready: 1, oldestMS: t.AtMS}})
+			one := readyCount{name: t.Queue, ready: 1, oldestMS: t.AtMS}
+			switch t.Kind {
+			case fsm.TimerOneShot:
+				one.oneShots = 1
+			case fsm.TimerRetry:
+				one.retries = 1
+			default:
+			}
+			sums.add([]readyCount{one})
 		}
 		return read <= limit
 	})

@@ -50,3 +50,13 @@ func MaxQueueDelay(cmd *storagev1.Command) time.Duration {
 		return 0
 	}
 }
+
+// MaxTimers returns the dispatch.Config.MaxTimers that fits in the given memory, which is unlimited unless it is positive.
+func MaxTimers(bytes int64) int {
+	// A timer takes about 320 bytes, and an eighth as many are loaded before they are due.
+	const perTimer, least, most = 360, 1000, 1_000_000
+	if bytes <= 0 {
+		return most
+	}
+	return int(min(max(bytes/perTimer, least), most))
+}

@@ -65,7 +65,9 @@ func clusterStatus(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	blocks := [][][]string{slices.Concat(clusterRows(res), shardMapRows(res), regionRows(res.GetRegions()), archiveRows(res), zoneDataRows(res.GetNodes())), nodeRows(res)}
+	summary := slices.Concat(clusterRows(res), behindRows(res.GetNodes()), shardMapRows(res), regionRows(res.GetRegions()), archiveRows(res),
+		zoneDataRows(res.GetNodes()))
+	blocks := [][][]string{summary, nodeRows(res)}
 	if len(res.GetSurvival()) > 0 {
 		blocks = append(blocks, survivalRows(res.Survival))
 	}
@@ -126,6 +128,16 @@ func clusterRows(res *carillonv1.GetClusterResponse) [][]string {
 		{"workflows", fmt.Sprint(b.GetRunningWorkflows(), " running")},
 		{"oldest ready", cell.Time(b.GetOldestWaitingTime())},
 	}
+}
+
+// behindRows has a row for each node that is behind with starting jobs.
+func behindRows(nodes []*carillonv1.Node) (rows [][]string) {
+	for _, n := range nodes {
+		if text := statename.Behind(n); text != "" {
+			rows = append(rows, []string{"overloaded", text})
+		}
+	}
+	return rows
 }
 
 // controlText summarizes the control plane's voters and learners, and names the controller, which places replicas.

@@ -134,3 +134,18 @@ func TestStatusShowsTheRecoveryPoint(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusSaysWhetherANodeThatIsBehindIsGaining(t *testing.T) {
+	for want, growth := range map[string]*int64{
+		"; the trend is not known yet":                                  nil,
+		", and is not gaining":                                          new(int64(0)),
+		", and the backlog is growing by 50 a second":                   new(int64(50)),
+		", is gaining 100 a second, and should catch up in about 1m30s": new(int64(-100)),
+	} {
+		behind := &carillonv1.NodeBacklog{Jobs: 9000, Lateness: durationpb.New(12300 * time.Millisecond), GrowthPerSecond: growth}
+		rows := behindRows([]*carillonv1.Node{{Name: "n1"}, {Name: "n2", Behind: behind}})
+		if want = "n2 is 9000 jobs and 12s behind" + want; len(rows) != 1 || rows[0][1] != want {
+			t.Errorf("got %q, want %q", rows, want)
+		}
+	}
+}

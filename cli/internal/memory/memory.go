@@ -38,6 +38,9 @@ func CachesFor(budget int64, defaults Caches) Caches {
 	}
 }
 
+// DueJobsFor returns the part of a budget that a backlog of due jobs may use.
+func DueJobsFor(budget int64) int64 { return max(budget/16, (budget-baseBytes)/4) }
+
 // Peak returns the most memory that the caches can use together.
 func (c Caches) Peak() int64 { return c.Block + maxMemTables*c.MemTable + c.Rows }
 

@@ -33,6 +33,7 @@ func sizeMemory(c *cli.Context, config *node.Config, containerLimit func() (int6
 		config.Logger.Warn("the memory limit is below the minimum of 256 MiB, so the node may be killed under load", "limit_bytes", budget)
 		budget = memory.MinBudget
 	}
+	config.DueJobsBytes = memory.DueJobsFor(budget)
 	caches := fitCaches(c, config, budget)
 	if caches.Peak() > budget*2/3 {
 		config.Logger.Warn("the caches leave too little memory; lower --cache-bytes, --memtable-bytes or --row-cache-bytes",

@@ -55,6 +55,9 @@ func TestServeSizesItsMemory(t *testing.T) {
 					return err
 				}
 				defer restore()
+				if want, ok := map[int64]int64{256 * mib: 16 * mib, 2048 * mib: 384 * mib}[tc.budget]; ok && config.DueJobsBytes != want {
+					t.Errorf("due jobs get %d bytes, want %d", config.DueJobsBytes, want)
+				}
 				got := memory.Caches{Block: config.CacheBytes, MemTable: config.MemTableBytes, Rows: config.RowCacheBytes}
 				if limit := debug.SetMemoryLimit(-1); got != tc.want || limit != wantLimit {
 					t.Errorf("got %+v and the Go limit %d, want %+v and %d", got, limit, tc.want, wantLimit)

@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
+	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -38,6 +39,8 @@ type Status struct {
 	Workers *roster.Table
 	// History holds the recent activity of the shards led here.
 	History *throughput.History
+	// Due describes the due jobs of those shards.
+	Due *DueJobs
 	// NotReady returns the reasons why this node is not ready.
 	NotReady func() []string
 	// Role and IsController report this node's role in the control plane.
@@ -163,7 +166,7 @@ func nodeStatus(s *clusterv1.NodeStatus) backend.NodeStatus {
 		ID: s.GetId(), Name: s.GetName(), Store: s.GetStore(), Address: s.GetAddress(), Version: s.GetVersion(),
 		StartedMS: s.GetStartedMs(), Ready: s.GetReady(), ClockOK: s.GetClockOk(), ClockVirtual: s.GetClockVirtual(),
 		EtcdVoter: s.GetEtcdVoter(), EtcdLearner: s.GetEtcdLearner(), Controller: s.GetController(),
-		ZoneVersion: ZoneVersionOf(s), ZoneDataStale: s.GetZoneDataStale(),
+		ZoneVersion: ZoneVersionOf(s), ZoneDataStale: s.GetZoneDataStale(), Behind: s.GetBehind(),
 	}
 }
 
@@ -183,27 +186,26 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 	res.Node.Ready, res.Node.ClockOk, res.Node.NowMs = len(st.NotReady()) == 0, st.Local.Clock.MayFire(), st.Local.Clock.Now()
 	res.Node.ClockVirtual, res.Node.ZoneDataStale = st.VirtualClock, st.ZoneDataStale(st.Local.Clock.Now())
 	res.Node.EtcdVoter, res.Node.EtcdLearner = st.Role()
-	res.Node.Controller = st.IsController()
+	res.Node.Controller, res.Node.Behind = st.IsController(), st.Due.Behind()
 	for _, a := range st.Alarms.List() {
 		res.Alarms = append(res.Alarms, &clusterv1.Alarm{Name: a.Name, Message: a.Message, SinceMs: a.SinceMS})
 	}
 	if st.Connectors != nil {
 		res.Connectors = st.Connectors()
 	}
-	oldest, deferred := st.Local.Dispatcher.OldestWaiting(), st.Local.Dispatcher.Deferred()
 	progress, err := st.Local.Host.Progress(ctx)
 	if err != nil {
 		return nil, err
 	}
+	oldest, due := st.Local.Dispatcher.OldestWaiting(), st.Due.Timers()
 	var led []*clusterv1.ShardStatus
 	for _, s := range st.Local.Host.Status() {
-		one, err := st.replicaStatus(s)
+		one, err := st.replicaStatus(s, due[s.Shard])
 		if err != nil {
 			return nil, err
 		}
 		one.Progress = st.replicaProgress(s, progress[s.Shard])
 		one.OldestWaitingMs = oldest[s.Shard]
-		one.Ready += uint64(deferred[s.Shard])
 		res.Shards = append(res.Shards, one)
 		if s.Leader && s.Established {
 			led = append(led, one)
@@ -232,12 +234,13 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 	return res, nil
 }
 
-func (st *Status) replicaStatus(s replica.Status) (*clusterv1.ShardStatus, error) {
+func (st *Status) replicaStatus(s replica.Status, due backlog.Timers) (*clusterv1.ShardStatus, error) {
 	r := store.NewReader(st.Local.Engine, s.Shard)
 	meta := fsm.ReadMeta(r)
 	if err := r.Err(); err != nil {
 		return nil, err
 	}
+	due.CountAsReady(meta)
 	one := &clusterv1.ShardStatus{
 		Id: s.Shard, LeaderStore: s.LeaderStore, Epoch: s.Term, Established: s.Established, Degraded: s.Degraded,
 		Applied: s.Applied, Jobs: meta.GetJobs(), Waiting: meta.GetWaiting(), Ready: meta.GetReady(), Leased: meta.GetLeased(),

@@ -36,6 +36,7 @@ func (st *Status) ownThroughput(query *throughput.Query) throughput.Report {
 func (st *Status) SampleBacklogs(ctx context.Context) error {
 	for loop.NextTick(ctx, throughput.FinestStep) {
 		st.sampleBacklog()
+		st.Due.Behind() // so that the first request finds a trend
 	}
 	return nil
 }
@@ -49,13 +50,11 @@ func (st *Status) sampleBacklog() {
 	for p, n := range ready {
 		backlogs = append(backlogs, throughput.Backlog{Source: throughput.Source{Tenant: p.Tenant, Queue: p.Queue}, Ready: n})
 	}
+	due := st.Due.Timers()
 	for shard, c := range counted {
 		if !c.Exact {
-			unattributed += max(0, int64(fsm.ReadMeta(store.NewReader(st.Local.Engine, shard)).GetReady())-c.Ready)
+			unattributed += max(0, int64(fsm.ReadMeta(store.NewReader(st.Local.Engine, shard)).GetReady())+due[shard].Total()-c.Ready)
 		}
-	}
-	for _, n := range st.Local.Dispatcher.Deferred() {
-		unattributed += n
 	}
 	slices.SortFunc(backlogs, func(a, b throughput.Backlog) int { return cmp.Compare(b.Ready, a.Ready) })
 	st.History.SetBacklog(st.Local.Clock.Now(), backlogs, unattributed)

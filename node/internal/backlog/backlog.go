@@ -2,7 +2,11 @@
 // control read them. The package has no clock and no locks.
 package backlog
 
-import "cmp"
+import (
+	"cmp"
+
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
 
 // Reporter describes the shards that a node leads. Its methods are safe for concurrent use.
 type Reporter interface {
@@ -10,7 +14,8 @@ type Reporter interface {
 	Timers() map[uint32]Timers
 	// TimersOf returns how many of them belong to a tenant.
 	TimersOf(tenant string) int64
-	// OldestTimers returns, by queue, the due time of the one that has waited longest for a worker.
+	// OldestTimers returns, by queue, since when the first of them has waited for a worker. Like fsm.OldestReady, it skips tenants that
+	// are paused or rate limited.
 	OldestTimers() map[string]int64
 	// Late returns the jobs that wait because the node is the bottleneck, whether they are timers or ready rows.
 	Late() Late
@@ -22,6 +27,14 @@ type Timers struct{ OneShots, Retries, Recurring int64 }
 
 // Total returns the number of all kinds.
 func (t Timers) Total() int64 { return t.OneShots + t.Retries + t.Recurring }
+
+// CountAsReady corrects the counts in a copy of the shard's meta row, which may be slightly newer than t.
+func (t Timers) CountAsReady(meta *storagev1.Meta) {
+	oneShots, retries := min(uint64(t.OneShots), meta.Waiting), min(uint64(t.Retries), meta.Retrying)
+	meta.Waiting -= oneShots
+	meta.Retrying -= retries
+	meta.Ready += oneShots + retries + uint64(t.Recurring)
+}
 
 // Late describes the jobs with which a node is behind. It is zero if the node keeps up.
 type Late struct {

@@ -35,7 +35,7 @@ type Collector struct {
 var metaGauges = []metaGauge{
 	gaugeOf("carillon_jobs", "Jobs that exist.", (*storagev1.Meta).GetJobs),
 	gaugeOf("carillon_executions_waiting", "One-shot jobs that are not due yet.", (*storagev1.Meta).GetWaiting),
-	gaugeOf("carillon_executions_ready", "Executions waiting for a worker, excluding deferred jobs.", (*storagev1.Meta).GetReady),
+	gaugeOf("carillon_executions_ready", "Executions waiting for a worker. Only a shard's leader counts deferred jobs as ready.", (*storagev1.Meta).GetReady),
 	gaugeOf("carillon_executions_leased", "Executions leased to workers.", (*storagev1.Meta).GetLeased),
 	gaugeOf("carillon_executions_retrying", "Executions waiting for their next attempt.", (*storagev1.Meta).GetRetrying),
 	gaugeOf("carillon_executions_held", "Executions that are ready but whose job is paused.", (*storagev1.Meta).GetHeld),
@@ -113,7 +113,9 @@ func (c *Collector) collectMeta(out chan<- prometheus.Metric) {
 	}
 	sums := make([]uint64, len(metaGauges))
 	var stored fsm.Totals
-	for _, meta := range metas {
+	due := c.Status.Due.Timers()
+	for id, meta := range metas {
+		due[id].CountAsReady(meta)
 		for i, g := range metaGauges {
 			sums[i] += g.value(meta)
 		}
@@ -192,12 +194,13 @@ func (c *Collector) collectDispatcher(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_polls_waiting", "Claims waiting for work.", float64(s.PollsWaiting))
 	counter(out, "carillon_timer_rows_read_total", "Timer rows read into the wheel.", float64(s.TimerRowsRead))
 	counter(out, "carillon_dispatched_total", "Leases granted to polls.", float64(s.LeasesGranted))
-	counter(out, "carillon_dispatch_deferrals_total", "Times that a shard began to catch up with a backlog by leasing it in order of due time.",
-		float64(s.Deferrals))
-	counter(out, "carillon_dispatch_bypassed_total", "Executions that a saturated node leased directly, past the backlog of other tenants or keys.",
-		float64(s.Bypassed))
+	counter(out, "carillon_dispatch_deferrals_total", "Always 0. Use carillon_behind_jobs instead.", 0)
+	counter(out, "carillon_dispatch_bypassed_total", "Always 0, because no lease bypasses fair queueing.", 0)
 	counter(out, "carillon_dispatch_congested_total",
-		"Times that an overloaded node fired only as many of a shard's jobs as waiting claims could take, in due-time order instead of fair order.", float64(s.Congested))
+		"Times that a saturated node postponed storing a shard's due jobs as ready executions. Their order is not affected.", float64(s.Congested))
+	behind := c.Status.Due.Behind()
+	gauge(out, "carillon_behind_jobs", "Due jobs that wait because this node is overloaded; 0 until the oldest is a second late.", float64(behind.GetJobs()))
+	gauge(out, "carillon_behind_seconds", "How long the oldest of carillon_behind_jobs has been due.", float64(behind.GetLatenessMs())/1000)
 	collectQueues(out, s.Queues, c.Local.Clock.Now())
 	tenants, keys, all := c.Status.HotSpots()
 	collectHot(out, tenants, keys, all)

@@ -59,6 +59,9 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 		if found = in.capacity(e); waitsForUpgrade(e) {
 			found = append(found, outdatedWorker(e))
 		}
+	case in.IsDeferring: // a limit or a lack of workers may be the real cause
+		found = slices.DeleteFunc(in.capacity(e), func(f finding) bool { return f.Reason == v1.Reason_REASON_READY })
+		found = append(found, in.overdue(atMS))
 	default:
 		found = append(found, in.overdue(atMS))
 	}
@@ -115,7 +118,7 @@ func outdatedWorker(e *storagev1.Execution) finding {
 
 func (in *Input) overdue(dueMS int64) finding {
 	if in.IsDeferring {
-		return blocker(v1.Reason_REASON_OVERDUE, "The job has been due since %s, and is deferred while a busy server works off older jobs. "+
+		return blocker(v1.Reason_REASON_OVERDUE, "The job has been due since %s, and waits for a worker in the backlog of a busy server. "+
 			"This wait does not make it count as missed.", timeText(dueMS)).
 			fix("See the size and age of the backlog", "carillon cluster status")
 	}

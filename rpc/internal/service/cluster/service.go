@@ -71,6 +71,9 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 		if n.Region != "" || n.Zone != "" {
 			node.Locality = &carillonv1.Locality{Region: n.Region, Zone: n.Zone}
 		}
+		if b := n.Behind; b != nil {
+			node.Behind = &carillonv1.NodeBacklog{Jobs: b.Jobs, Lateness: convert.OptionalDuration(b.LatenessMs), GrowthPerSecond: b.GrowthPerSecond}
+		}
 		if n.ClockKnown {
 			node.ClockOffset = durationpb.New(time.Duration(n.ClockOffsetMS) * time.Millisecond)
 		}

@@ -83,7 +83,7 @@ func (s *Service) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest)
 	}
 	queue := s.queueOf(settings)
 	if settings.Draining {
-		if queue.Backlog, err = query.DrainingBacklog(ctx, s.Shards, queue.Name, query.CountMode{Stale: req.Stale, Exact: req.CountAll}); err != nil {
+		if queue.Backlog, err = query.DrainingBacklog(ctx, s.Shards, queue.Name, query.CountMode{Stale: req.Stale, Exact: req.CountAll}, s.Clock.NowMS()); err != nil {
 			return nil, err
 		}
 		queue.Backlog.WaitingClaims = s.Claims.Of(queue.Name)
@@ -114,7 +114,7 @@ func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQue
 	queue.Backlog = counts.Backlog(req.Name)
 	queue.Backlog.WaitingClaims = s.Claims.Of(req.Name)
 	if queue.Draining {
-		left, err := query.CountLeft(ctx, s.Shards, []string{req.Name}, mode)
+		left, err := query.CountLeft(ctx, s.Shards, []string{req.Name}, mode, s.Clock.NowMS())
 		if err != nil {
 			return nil, err
 		}
@@ -146,7 +146,7 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 			draining = append(draining, settings.Name)
 		}
 	}
-	left, err := query.CountLeft(ctx, s.Shards, draining, mode)
+	left, err := query.CountLeft(ctx, s.Shards, draining, mode, s.Clock.NowMS())
 	if err != nil {
 		return nil, err
 	}

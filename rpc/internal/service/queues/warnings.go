@@ -63,7 +63,7 @@ func (s *Service) findWork(ctx context.Context, name string) (hasWork, isPartial
 	if err != nil || slices.Contains(counts.InUse(true), name) {
 		return err == nil, false, err
 	}
-	backlog, err := query.DrainingBacklog(ctx, s.Shards, name, query.CountMode{}) // unlike the counts, it is not cached
+	backlog, err := query.DrainingBacklog(ctx, s.Shards, name, query.CountMode{}, s.Clock.NowMS()) // unlike the counts, it is not cached
 	if err != nil {
 		return false, false, err
 	}

@@ -24,18 +24,10 @@ const releasedBinaryEnv = "CARILLON_RELEASED_BINARY"
 // Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage. The
 // released features, including splits and the archive, are in use throughout. Two splits follow, with the released binary as a client.
 func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
-	released := os.Getenv(releasedBinaryEnv)
-	if released == "" {
-		t.Fatalf("%s is not set: run make upgrade-test", releasedBinaryEnv)
-	}
 	f := newFleet(t, 3, "--shards", "4", "--raise-level-after", "2s")
 	site := newArchiveSite(t)
 	site.attach(f.nodes...)
-	for _, s := range f.nodes {
-		s.binary = released
-		s.launch()
-	}
-	f.awaitReady()
+	released := f.startRelease()
 	d := f.drill(8)
 	releasedLevel := f.levels()
 	features := f.useJobFeatures()
@@ -46,20 +38,9 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		if level := f.levels(); level != releasedLevel {
 			t.Fatalf("the level went from %s to %s while %s still runs the release", releasedLevel, level, f.name(s))
 		}
-		if code := s.stop(); code != 0 {
-			t.Fatalf("%s ended with exit code %d\n%s", f.name(s), code, s.log)
-		}
-		load.awaitMore()
-		s.binary = ""
-		s.start()
-		d.awaitWhole(s)
+		f.upgradeNode(s, load.awaitMore)
 		// An upgraded node must also lead replicas of the release, not only follow them.
-		await(t, f.name(s)+" leads a shard", func() bool {
-			shard := s.status().GetShards()[i]
-			// A transfer is refused while the replica catches up, so it is repeated.
-			_, _ = try(s.cluster().TransferLeader, &carillonv1.TransferLeaderRequest{Shards: []uint32{shard.GetId()}, To: f.name(s)})
-			return shard.GetEstablished() && shard.GetLeader() == f.name(s)
-		})
+		f.moveLeader(i, s)
 		if i < len(f.nodes)-1 {
 			f.splitDuring(uint32(4-i), func() {})
 			features.failForUpgrade(false)
@@ -88,6 +69,41 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	f.nodes[0].awaitRecoveryPoint(time.Now())
 	recoveryCLI{server: f.nodes[0]}.must(site.command("verify")...)
 	t.Logf("checked %d acknowledged jobs, from level %s to %d", acknowledged, releasedLevel, fsm.MaxLevel)
+}
+
+// startRelease starts all nodes with the released binary, and returns its path.
+func (f *fleet) startRelease() string {
+	released := os.Getenv(releasedBinaryEnv)
+	if released == "" {
+		f.t.Fatalf("%s is not set: run make upgrade-test", releasedBinaryEnv)
+	}
+	for _, s := range f.nodes {
+		s.binary = released
+	}
+	f.start()
+	f.awaitControlVoters()
+	return released
+}
+
+// upgradeNode restarts a node with the current binary.
+func (f *fleet) upgradeNode(s *server, whileDown func()) {
+	if code := s.stop(); code != 0 {
+		f.t.Fatalf("%s ended with exit code %d\n%s", f.name(s), code, s.log)
+	}
+	whileDown()
+	s.binary = ""
+	s.start()
+	s.awaitStatus("every shard is whole", func(c *carillonv1.GetClusterResponse) bool { return len(c.GetShards()) > 0 && whole(c) })
+}
+
+// moveLeader makes s the leader of the shard at an index of the cluster's status.
+func (f *fleet) moveLeader(index int, s *server) {
+	await(f.t, f.name(s)+" leads a shard", func() bool {
+		shard := s.status().GetShards()[index]
+		// A transfer is refused while the replica catches up, so it is repeated.
+		_, _ = try(s.cluster().TransferLeader, &carillonv1.TransferLeaderRequest{Shards: []uint32{shard.GetId()}, To: f.name(s)})
+		return shard.GetEstablished() && shard.GetLeader() == f.name(s)
+	})
 }
 
 // A submitter creates one-shot jobs, one after the other, in the queue of the drill's workers.

@@ -20,6 +20,8 @@ type series struct {
 	runs    uint64
 	// parked means that the job is stopped by a pause of its queue or tenant, or by a pause rule.
 	paused, parked bool
+	// waitedAt is the virtual time at which its overdue timer was last seen waiting for a worker.
+	waitedAt int64
 }
 
 // next returns the first occurrence without a verdict; ok is false if there is none or the maximum number of runs is reached.
@@ -194,7 +196,12 @@ func (in *entry) verdict(s *series, jobID string, from, to int64, count uint64) 
 // overdue checks S4: every occurrence that was due before beforeMS has a verdict, unless its job is paused or waiting for a worker.
 func (m *model) overdue(shard uint32, beforeMS int64, waiting map[string]bool) {
 	for id, s := range m.shards[shard].series {
-		if at, ok := s.next(m.c); ok && !s.paused && !s.parked && !waiting[id] && at < beforeMS {
+		if waiting[id] {
+			s.waitedAt = m.c.now
+		}
+		// A cron job that has waited beyond its horizon needs a moment to get the next one.
+		hasWaited := m.c.now-s.waitedAt < second
+		if at, ok := s.next(m.c); ok && !s.paused && !s.parked && !hasWaited && at < beforeMS {
 			m.c.fail("S4: shard %d: %s has no verdict on %d, which fell due before %d", shard, id, at, beforeMS)
 		}
 	}

@@ -18,6 +18,8 @@ type Cache struct {
 	// mu guards the rings and the shards' maps, because one shard's write can evict another's row.
 	mu           sync.Mutex
 	recent, kept ring
+	// lent is the part of the budget that the shards' timerPages use.
+	lent int64
 }
 
 // ring is a circular list of rows in insertion order.
@@ -66,7 +68,7 @@ func (c *Cache) Len() int {
 func (c *Cache) Bytes() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.recent.bytes + c.kept.bytes
+	return c.recent.bytes + c.kept.bytes + c.lent
 }
 
 // admits reports whether rows of key's kind are cached. It needs no lock.
@@ -183,13 +185,29 @@ func (c *Cache) holdsAny(s span) bool {
 	return false
 }
 
+// lend adds n bytes, which may be negative, to what a shard has borrowed. It returns false if loans would exceed half of the budget.
+func (c *Cache) lend(borrowed *int64, n int64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n = max(n, -*borrowed); c.lent+n > c.budget/2 {
+		return false
+	}
+	c.lent += n
+	*borrowed += n
+	c.shrink()
+	return true
+}
+
+// takeBack ends a shard's loan.
+func (c *Cache) takeBack(borrowed *int64) { c.lend(borrowed, -c.budget) }
+
 // shrink enforces both size limits. A row evicted from the kept ring moves to the
 // ordinary one.
 func (c *Cache) shrink() {
-	for c.kept.bytes > c.budget/2 {
+	for c.kept.bytes > (c.budget-c.lent)/2 {
 		c.move(c.kept.oldest, false)
 	}
-	for c.recent.bytes+c.kept.bytes > c.budget {
+	for c.recent.bytes+c.kept.bytes > c.budget-c.lent {
 		c.remove(c.recent.unused())
 	}
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // ErrInUse is returned by OpenPebble if another engine, in this process or another,
@@ -412,9 +410,6 @@ type pebbleIter struct {
 	engine *Pebble
 	// interrupted is set when a move was refused, so that an incomplete scan is not taken for a complete one.
 	interrupted, closed bool
-	// isAtTimer means that the last Find was for a timer, so the next can step on from there. limit is scratch space.
-	isAtTimer bool
-	limit     []byte
 }
 
 func (i *pebbleIter) mayMove() bool {
@@ -432,34 +427,8 @@ func (i *pebbleIter) Valid() bool { return !i.interrupted && i.Iterator.Valid() 
 
 func (i *pebbleIter) Find(key []byte) bool {
 	i.engine.gets.Add(1)
-	if len(key) > prefixLen && key[prefixLen] == fsm.KindTimer {
-		return i.mayMove() && i.findTimer(key)
-	}
-	i.isAtTimer = false
 	return i.mayMove() && i.SeekPrefixGE(key)
 }
-
-// maxFindSteps is the number of steps that cost about half as much as a seek.
-const maxFindSteps = 6
-
-// findTimer is Find for rows that are read in key order, and are usually close together. The limit keeps it from skipping tombstones
-// beyond the key.
-func (i *pebbleIter) findTimer(key []byte) bool {
-	i.limit = append(append(i.limit[:0], key...), 0)
-	isBefore := func() bool { return i.isAtTimer && i.Iterator.Valid() && bytes.Compare(i.Key(), key) < 0 }
-	isAt := func() bool { return i.isAtTimer && i.Iterator.Valid() && bytes.Equal(i.Key(), key) }
-	for n := 0; n < maxFindSteps && isBefore() && areNear(i.Key(), key); n++ {
-		i.NextWithLimit(i.limit)
-	}
-	if !isAt() && i.Iterator.Error() == nil {
-		i.isAtTimer = true
-		i.SeekGEWithLimit(key, i.limit)
-	}
-	return isAt()
-}
-
-// areNear reports whether two timer keys are in the same 256 ms.
-func areNear(a, b []byte) bool { return bytes.HasPrefix(a, b[:min(len(b), prefixLen+8)]) }
 
 func (i *pebbleIter) Error() error {
 	if i.interrupted {

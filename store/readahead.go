@@ -48,5 +48,6 @@ func (s *Shard) keepRow(key, value []byte) {
 func (c *Cache) readAheadRows() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return max(minReadAhead, maxReadAhead*(c.budget-2*c.kept.bytes)/c.budget)
+	budget := c.budget - c.lent
+	return max(minReadAhead, maxReadAhead*(budget-2*c.kept.bytes)/budget)
 }

@@ -23,8 +23,6 @@ type Reader struct {
 	// Within Together, finder is the iterator for single rows and spare the one for the next scan; nil: none is open.
 	together      bool
 	finder, spare Iterator
-	// timerFinder replaces finder for timers, so that it keeps its position among them.
-	timerFinder Iterator
 	// gets, scans and rows count what reached the source.
 	gets, scans, rows uint64
 }
@@ -47,12 +45,12 @@ func (r *Reader) Together(fn func()) {
 	}
 	r.together = true
 	defer func() {
-		for _, it := range [...]Iterator{r.finder, r.timerFinder, r.spare} {
+		for _, it := range [...]Iterator{r.finder, r.spare} {
 			if it != nil {
 				r.closeIterator(it)
 			}
 		}
-		r.together, r.finder, r.timerFinder, r.spare = false, nil, nil, nil
+		r.together, r.finder, r.spare = false, nil, nil
 	}()
 	fn()
 }
@@ -96,22 +94,17 @@ func (r *Reader) Err() error { return r.err }
 
 // find is Get within Together.
 func (r *Reader) find(key []byte) (value []byte, ok bool) {
-	finder := &r.finder
-	if len(key) > 0 && key[0] == fsm.KindTimer {
-		finder = &r.timerFinder
-	}
-	if *finder == nil {
-		if *finder = r.open(); *finder == nil {
+	if r.finder == nil {
+		if r.finder = r.open(); r.finder == nil {
 			return nil, false
 		}
 	}
-	it := *finder
-	if ok = it.Find(r.fullKey(key)); ok {
-		value = append([]byte{}, it.Value()...)
+	if ok = r.finder.Find(r.fullKey(key)); ok {
+		value = append([]byte{}, r.finder.Value()...)
 	}
-	if it.Error() != nil { // the next move would forget it
-		r.closeIterator(it)
-		*finder = nil
+	if r.finder.Error() != nil { // the next move would forget it
+		r.closeIterator(r.finder)
+		r.finder = nil
 		return nil, false
 	}
 	return value, ok

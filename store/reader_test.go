@@ -6,7 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"pgregory.net/rapid"
@@ -58,48 +57,6 @@ func TestReadsTogetherFindWhatSingleOnesDo(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
-	})
-}
-
-// Pebble finds a timer by stepping on from the previous one, so the test tries every sequence of three keys.
-func TestTimersAreFoundInAnyOrder(t *testing.T) {
-	forEachEngine(t, func(t *testing.T, open func(rapid.TB) store.Engine) {
-		engine := open(t)
-		defer mustClose(t, engine)
-		names := []string{"a", "b", "b\x00", "c", "d", "e", "f", "g", "h"}
-		timer := func(name string) []byte { return append([]byte{fsm.KindTimer}, name...) }
-		want := map[string]string{}
-		// The layers go to the lowest level, to level 0 and to the memtable. An empty value deletes the row.
-		for i, layer := range []map[string]string{
-			{"b": "1", "b\x00": "2", "c": "3", "d": "4", "f": "5", "g": "6"}, {"c": "", "d": "", "f": "7"}, {"b": "", "d": "8", "g": ""},
-		} {
-			write(t, engine, func(b store.Batch) {
-				b.Set(store.AppendKey(nil, 2, timer("h")), []byte("another shard"))
-				for name, value := range layer {
-					if want[name] = value; value == "" {
-						b.Delete(store.AppendKey(nil, 1, timer(name)))
-					} else {
-						b.Set(store.AppendKey(nil, 1, timer(name)), []byte(value))
-					}
-				}
-			})
-			if p, ok := engine.(*store.Pebble); ok && i < 2 {
-				if err := p.Sink(i == 0); err != nil {
-					t.Fatal(err)
-				}
-			}
-			r, n := store.NewReader(engine, 1), len(names)
-			r.Together(func() {
-				for k := range n * n * n {
-					order := []string{names[k%n], names[k/n%n], names[k/n/n]}
-					for _, name := range order {
-						if got, ok := r.Get(timer(name)); string(got) != want[name] || ok != (want[name] != "") || r.Err() != nil {
-							t.Fatalf("layer %d, %q of %q: got %q, %t, %v; want %q", i, name, order, got, ok, r.Err(), want[name])
-						}
-					}
-				}
-			})
-		}
 	})
 }
 

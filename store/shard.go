@@ -20,6 +20,7 @@ type Shard struct {
 	committed *Reader
 	cache     *Cache
 	cached    map[string]*cached
+	timers    timerPages
 	overlay   overlay
 	// missing are the rows that NoteMissing did not find, until the next write is committed.
 	missing  map[string]struct{}
@@ -40,7 +41,10 @@ type Counters struct {
 
 // NewShard returns a shard's view. The cache is shared by the shards of one loop.
 func NewShard(engine Engine, shard uint32, cache *Cache) *Shard {
-	return &Shard{committed: NewReader(engine, shard), cache: cache, cached: make(map[string]*cached), missing: make(map[string]struct{})}
+	return &Shard{
+		committed: NewReader(engine, shard), cache: cache, cached: make(map[string]*cached), timers: timerPages{cache: cache},
+		missing: make(map[string]struct{}),
+	}
 }
 
 // Together runs fn, during which nothing of the shard is committed, with cheaper reads: see Reader.Together.
@@ -57,6 +61,10 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 	if value, ok := s.cache.get(s.cached, key); ok {
 		s.counters.CacheHits++
 		return value, true
+	}
+	if p, i := s.timers.find(key); p != nil {
+		s.counters.CacheHits++
+		return bytes.Clone(p.value(i)), true // so that it does not retain the page
 	}
 	if _, ok := s.missing[string(key)]; ok {
 		return nil, false
@@ -248,6 +256,7 @@ func (s *Shard) Committed() {
 		}
 	}
 	if !s.overlay.empty() {
+		s.timers.invalidate(&s.overlay)
 		clear(s.missing)
 	}
 	s.overlay.reset()
@@ -261,10 +270,14 @@ func (s *Shard) Forget() {
 	s.overlay.reset()
 	clear(s.missing)
 	s.cache.forget(s.cached)
+	s.timers.clear()
 }
 
 // Release frees the shard's part of the shared cache when the shard is no longer used.
-func (s *Shard) Release() { s.cache.forget(s.cached) }
+func (s *Shard) Release() {
+	s.cache.forget(s.cached)
+	s.cache.takeBack(&s.timers.borrowed)
+}
 
 // Err returns the first I/O error, which is never cleared. Anything computed after it
 // must be discarded.

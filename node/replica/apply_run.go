@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -114,6 +115,9 @@ func (a *Apply) applyEntry(e *raftpb.Entry) error {
 	if (mine == nil || !mine.idsChecked) && slices.ContainsFunc(entry.Commands, createsManyJobs) {
 		r.rows.NoteMissing(newJobKeys(entry))
 	}
+	if first, last, n := namedTimers(entry); n > 1 {
+		r.rows.ReadTimers(first, last, n)
+	}
 	results, effects := a.applyCounting(e.GetIndex(), e.GetTerm(), entry)
 	if len(results) != len(entry.Commands) {
 		panic(fmt.Sprintf("replica: shard %d: %d results for %d commands", r.shard, len(results), len(entry.Commands)))
@@ -126,6 +130,26 @@ func (a *Apply) applyEntry(e *raftpb.Entry) error {
 		a.outcomes = append(a.outcomes, entryOutcome{entry: e, results: results, effects: new(effects)})
 	}
 	return nil
+}
+
+// namedTimers returns the range and the number of the timer keys in an entry's commands.
+func namedTimers(e *storagev1.Entry) (first, last []byte, n int) {
+	for _, cmd := range e.Commands {
+		for _, keys := range [...][][]byte{cmd.GetClaim().GetPicks(), cmd.GetAdvance().GetTimers()} {
+			for _, key := range keys {
+				if len(key) == 0 || key[0] != fsm.KindTimer {
+					continue
+				}
+				if n++; n == 1 || bytes.Compare(key, first) < 0 {
+					first = key
+				}
+				if bytes.Compare(key, last) > 0 {
+					last = key
+				}
+			}
+		}
+	}
+	return first, last, n
 }
 
 // guard runs state machine code and converts to an error the failures that are not programming errors: rows that

@@ -6,7 +6,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A saturated leader may leave due jobs in the timer index instead of making them ready (ADR 0041). They are then waiting for a worker,
+// A saturated leader may leave due jobs in the timer index instead of making them ready (ADR 0057). They are then waiting for a worker,
 // and must not count as missed. So the clock that decides what was missed stops, and moves on only with the oldest
 // timer. It runs normally again when the shard has caught up, or has had an outage.
 

@@ -57,7 +57,7 @@ func (in *intake) budget(now time.Time, busy float64) int {
 }
 
 // Regulator returns the function for replica.HostConfig.Room, which the replica loop calls four times a second for its budget of
-// new work. It also makes compactions yield to overdue timers (ADR 0022), and tells the dispatcher whether the loop is busy (ADR 0020).
+// new work. It also makes compactions yield to overdue timers (ADR 0022), and tells the dispatcher whether the loop is busy (ADR 0057).
 func Regulator(local *hosted.Shards) func(busy float64) int {
 	in := &intake{overrun: local.Dispatcher.Overrun, setBusy: local.Dispatcher.SetBusy}
 	return func(busy float64) int {

@@ -113,7 +113,10 @@ func (ix *Index) throttlesQueue(sq *shardQueue) bool {
 	if l == nil || l.Concurrency == 0 && l.Rate == nil {
 		return false
 	}
-	nowMS := ix.cfg.NowMS()
+	var nowMS int64
+	if l.Rate != nil { // reading the clock is a system call, and this runs for every job
+		nowMS = ix.cfg.NowMS()
+	}
 	left, nextMS := sh.permits.Available(name, l, nowMS)
 	if left > 0 {
 		delete(sh.throttled.queues, sq)

@@ -34,7 +34,7 @@ func TestLoadsOfTenantsAndKeys(t *testing.T) {
 			party = dispatch.Party
 			load  = dispatch.Load
 		)
-		acme, hot, cold, other := party{Tenant: "acme"}, party{"acme", "q", "hot"}, party{"acme", "q", "cold"}, party{Tenant: "other"}
+		acme, hot, cold, other := party{Tenant: "acme"}, party{Tenant: "acme", Queue: "q", Key: "hot"}, party{Tenant: "acme", Queue: "q", Key: "cold"}, party{Tenant: "other"}
 		w.create(numbered(30, job{id: "h", tenant: "acme", fairness: "hot"})...)
 		w.create(numbered(5, job{id: "c", tenant: "acme", fairness: "cold"})...)
 		w.create(numbered(7, job{id: "o", tenant: "other"})...)

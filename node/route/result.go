@@ -45,7 +45,7 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 		to.Refusal, to.Incarnation, to.CreatedMs = encodeRefusal(from.Refusal), from.Incarnation, from.CreatedMS
 		to.FirstMs, to.Duplicate, to.DeadlineMs = from.FirstMS, from.Duplicate, from.DeadlineMS
 		to.CancelRequested, to.State = from.CancelRequested, from.State
-		to.Grants, to.Taken, to.Undeleted = from.Grants, from.Taken, from.Undeleted
+		to.Grants, to.Taken, to.Undeleted, to.Notes = from.Grants, from.Taken, from.Undeleted, from.Notes
 		to.JobId, to.Version, to.Create = from.JobID, from.Version, from.Create
 		to.HasOtherHandler, to.RetryingJobId = from.HasOtherHandler, from.RetryingJobID
 		out.Items[i] = to
@@ -68,7 +68,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 			FirstMS: item.FirstMs, Duplicate: item.Duplicate, DeadlineMS: item.DeadlineMs,
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
 			JobID: item.JobId, Version: item.Version, Create: item.Create,
-			HasOtherHandler: item.HasOtherHandler, RetryingJobID: item.RetryingJobId, Undeleted: item.Undeleted,
+			HasOtherHandler: item.HasOtherHandler, RetryingJobID: item.RetryingJobId, Undeleted: item.Undeleted, Notes: item.Notes,
 		}
 	}
 	return out

@@ -1083,6 +1083,7 @@ type Item struct {
 	HasOtherHandler bool                   `protobuf:"varint,25,opt,name=has_other_handler,json=hasOtherHandler,proto3" json:"has_other_handler,omitempty"`
 	RetryingJobId   string                 `protobuf:"bytes,26,opt,name=retrying_job_id,json=retryingJobId,proto3" json:"retrying_job_id,omitempty"`
 	Undeleted       *v1.UndeleteResult     `protobuf:"bytes,27,opt,name=undeleted,proto3" json:"undeleted,omitempty"`
+	Notes           *v1.RequeueNotes       `protobuf:"bytes,28,opt,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1225,6 +1226,13 @@ func (x *Item) GetRetryingJobId() string {
 func (x *Item) GetUndeleted() *v1.UndeleteResult {
 	if x != nil {
 		return x.Undeleted
+	}
+	return nil
+}
+
+func (x *Item) GetNotes() *v1.RequeueNotes {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -4387,7 +4395,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x121\n" +
 	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\x12\x1e\n" +
-	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xb1\x05\n" +
+	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xea\x05\n" +
 	"\x04Item\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1d\n" +
@@ -4406,7 +4414,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aversion\x18\x18 \x01(\x04R\aversion\x12*\n" +
 	"\x11has_other_handler\x18\x19 \x01(\bR\x0fhasOtherHandler\x12&\n" +
 	"\x0fretrying_job_id\x18\x1a \x01(\tR\rretryingJobId\x12A\n" +
-	"\tundeleted\x18\x1b \x01(\v2#.carillon.storage.v1.UndeleteResultR\tundeleted\"\xa1\x01\n" +
+	"\tundeleted\x18\x1b \x01(\v2#.carillon.storage.v1.UndeleteResultR\tundeleted\x127\n" +
+	"\x05notes\x18\x1c \x01(\v2!.carillon.storage.v1.RequeueNotesR\x05notes\"\xa1\x01\n" +
 	"\aRefusal\x124\n" +
 	"\x04code\x18\x01 \x01(\x0e2 .carillon.cluster.v1.RefusalCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -4801,11 +4810,12 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*v1.PermitsTaken)(nil),      // 60: carillon.storage.v1.PermitsTaken
 	(v1.CreateOutcome)(0),        // 61: carillon.storage.v1.CreateOutcome
 	(*v1.UndeleteResult)(nil),    // 62: carillon.storage.v1.UndeleteResult
-	(v1.ExecutionKind)(0),        // 63: carillon.storage.v1.ExecutionKind
-	(*ThroughputQuery)(nil),      // 64: carillon.cluster.v1.ThroughputQuery
-	(*Throughput)(nil),           // 65: carillon.cluster.v1.Throughput
-	(*v1.Quota)(nil),             // 66: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 67: carillon.storage.v1.Usage
+	(*v1.RequeueNotes)(nil),      // 63: carillon.storage.v1.RequeueNotes
+	(v1.ExecutionKind)(0),        // 64: carillon.storage.v1.ExecutionKind
+	(*ThroughputQuery)(nil),      // 65: carillon.cluster.v1.ThroughputQuery
+	(*Throughput)(nil),           // 66: carillon.cluster.v1.Throughput
+	(*v1.Quota)(nil),             // 67: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 68: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
@@ -4827,62 +4837,63 @@ var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	60, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
 	61, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
 	62, // 18: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
-	0,  // 19: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
-	1,  // 20: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	52, // 21: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	55, // 22: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	55, // 23: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
-	21, // 24: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	63, // 25: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
-	24, // 26: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
-	25, // 27: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
-	27, // 28: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
-	29, // 29: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	64, // 30: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
-	38, // 31: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	40, // 32: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	46, // 33: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	47, // 34: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
-	36, // 35: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
-	34, // 36: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
-	65, // 37: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
-	33, // 38: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
-	35, // 39: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
-	37, // 40: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	39, // 41: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
-	45, // 42: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	41, // 43: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	42, // 44: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	44, // 45: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	66, // 46: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	67, // 47: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 48: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	51, // 49: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 50: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 51: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 52: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 53: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 54: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 55: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 56: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 57: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	48, // 58: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 59: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 60: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 61: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 62: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 63: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 64: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 65: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 66: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 67: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	49, // 68: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 69: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	60, // [60:70] is the sub-list for method output_type
-	50, // [50:60] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	63, // 19: carillon.cluster.v1.Item.notes:type_name -> carillon.storage.v1.RequeueNotes
+	0,  // 20: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
+	1,  // 21: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
+	52, // 22: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	55, // 23: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	55, // 24: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	21, // 25: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
+	64, // 26: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	24, // 27: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
+	25, // 28: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
+	27, // 29: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
+	29, // 30: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
+	65, // 31: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
+	38, // 32: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
+	40, // 33: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	46, // 34: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	47, // 35: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	36, // 36: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
+	34, // 37: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
+	66, // 38: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
+	33, // 39: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
+	35, // 40: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
+	37, // 41: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
+	39, // 42: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
+	45, // 43: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	41, // 44: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	42, // 45: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	44, // 46: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	67, // 47: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	68, // 48: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 49: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	51, // 50: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 51: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 52: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 53: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 54: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 55: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 56: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 57: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 58: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	48, // 59: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 60: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 61: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 62: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 63: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 64: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 65: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 66: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 67: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 68: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	49, // 69: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 70: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	61, // [61:71] is the sub-list for method output_type
+	51, // [51:61] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }

@@ -26,7 +26,8 @@ func TestThrottledWorkIsNotLost(t *testing.T) {
 	}
 }
 
-// A shard that has a tenant's permits and waits for the queue's keeps the former; one that has neither stands behind who waits since it last had some.
+// A shard that has a tenant's permits and waits for the queue's keeps the former.
+// One that has neither counts its wait from when it last had permits.
 func TestPermitsOfTenantAndQueueMeet(t *testing.T) {
 	for parts, oldestMS := range map[uint32]int64{1: math.MaxInt64, 0: 500} {
 		m := newModel(t, 1)

@@ -1623,8 +1623,10 @@ type Backlog struct {
 	RunningWorkflows uint64 `protobuf:"varint,10,opt,name=running_workflows,json=runningWorkflows,proto3" json:"running_workflows,omitempty"`
 	// Sequences whose first job is a dead letter.
 	StalledSequences uint64 `protobuf:"varint,11,opt,name=stalled_sequences,json=stalledSequences,proto3" json:"stalled_sequences,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Executions that sleep, or wait for a signal or a child. They are not counted in retrying.
+	Suspended     uint64 `protobuf:"varint,12,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Backlog) Reset() {
@@ -1730,6 +1732,13 @@ func (x *Backlog) GetRunningWorkflows() uint64 {
 func (x *Backlog) GetStalledSequences() uint64 {
 	if x != nil {
 		return x.StalledSequences
+	}
+	return 0
+}
+
+func (x *Backlog) GetSuspended() uint64 {
+	if x != nil {
+		return x.Suspended
 	}
 	return 0
 }
@@ -3279,7 +3288,7 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12\x1a\n" +
 	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\x16\n" +
 	"\x06active\x18\x05 \x01(\bR\x06active\x12\x18\n" +
-	"\astandby\x18\x06 \x01(\bR\astandby\"\xe9\x02\n" +
+	"\astandby\x18\x06 \x01(\bR\astandby\"\x87\x03\n" +
 	"\aBacklog\x12\x12\n" +
 	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x14\n" +
@@ -3292,7 +3301,8 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\ablocked\x18\t \x01(\x04R\ablocked\x12+\n" +
 	"\x11running_workflows\x18\n" +
 	" \x01(\x04R\x10runningWorkflows\x12+\n" +
-	"\x11stalled_sequences\x18\v \x01(\x04R\x10stalledSequences\"\xa0\x01\n" +
+	"\x11stalled_sequences\x18\v \x01(\x04R\x10stalledSequences\x12\x1c\n" +
+	"\tsuspended\x18\f \x01(\x04R\tsuspended\"\xa0\x01\n" +
 	"\x05Alarm\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x12\n" +

@@ -1231,6 +1231,11 @@ func (m *Backlog) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Suspended != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Suspended))
+		i--
+		dAtA[i] = 0x60
+	}
 	if m.StalledSequences != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StalledSequences))
 		i--
@@ -3089,6 +3094,9 @@ func (m *Backlog) SizeVT() (n int) {
 	}
 	if m.StalledSequences != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.StalledSequences))
+	}
+	if m.Suspended != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Suspended))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7038,6 +7046,25 @@ func (m *Backlog) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.StalledSequences |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Suspended", wireType)
+			}
+			m.Suspended = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Suspended |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -13632,6 +13659,25 @@ func (m *Backlog) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.StalledSequences |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Suspended", wireType)
+			}
+			m.Suspended = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Suspended |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

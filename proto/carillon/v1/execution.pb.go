@@ -696,7 +696,16 @@ type Execution struct {
 	// ListSteps, and by ListExecutions with with_summary. It is redacted like the payload.
 	ItemValue string `protobuf:"bytes,57,opt,name=item_value,json=itemValue,proto3" json:"item_value,omitempty"`
 	// What identifies the job to a person. Set only with with_summary.
-	JobSummary    *JobSummary `protobuf:"bytes,58,opt,name=job_summary,json=jobSummary,proto3" json:"job_summary,omitempty"`
+	JobSummary *JobSummary `protobuf:"bytes,58,opt,name=job_summary,json=jobSummary,proto3" json:"job_summary,omitempty"`
+	// Whether the execution has durable steps or signals; see GetJournal.
+	HasJournal bool `protobuf:"varint,59,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	// Set while the execution is RETRYING because its handler sleeps or waits, which is not a failure. next_time is then unset if the
+	// wait has no deadline.
+	Suspension *Suspension `protobuf:"bytes,60,opt,name=suspension,proto3" json:"suspension,omitempty"`
+	// For a child job, the id of the execution that started it.
+	ParentId string `protobuf:"bytes,61,opt,name=parent_id,json=parentId,proto3" json:"parent_id,omitempty"`
+	// For a child job, the name of its entry in the parent's journal.
+	ChildName     string `protobuf:"bytes,62,opt,name=child_name,json=childName,proto3" json:"child_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1067,6 +1076,125 @@ func (x *Execution) GetJobSummary() *JobSummary {
 	return nil
 }
 
+func (x *Execution) GetHasJournal() bool {
+	if x != nil {
+		return x.HasJournal
+	}
+	return false
+}
+
+func (x *Execution) GetSuspension() *Suspension {
+	if x != nil {
+		return x.Suspension
+	}
+	return nil
+}
+
+func (x *Execution) GetParentId() string {
+	if x != nil {
+		return x.ParentId
+	}
+	return ""
+}
+
+func (x *Execution) GetChildName() string {
+	if x != nil {
+		return x.ChildName
+	}
+	return ""
+}
+
+// Suspension says what a handler waits for. If it has neither signals nor children, the handler sleeps.
+type Suspension struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the first journal entry that it waits for.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// When the first sleep ends or the first wait times out. Unset if none does.
+	Deadline *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// Up to 100 signals that would resume the handler.
+	Signals []string `protobuf:"bytes,3,rep,name=signals,proto3" json:"signals,omitempty"`
+	// Whether there are more such signals.
+	MoreSignals bool `protobuf:"varint,4,opt,name=more_signals,json=moreSignals,proto3" json:"more_signals,omitempty"`
+	// The number of children that it waits for, as of when the wait began.
+	Children uint32 `protobuf:"varint,5,opt,name=children,proto3" json:"children,omitempty"`
+	// Whether it waits for all of those children, instead of the first.
+	All           bool `protobuf:"varint,6,opt,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspension) Reset() {
+	*x = Suspension{}
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspension) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspension) ProtoMessage() {}
+
+func (x *Suspension) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
+func (*Suspension) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Suspension) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Suspension) GetDeadline() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
+func (x *Suspension) GetSignals() []string {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+func (x *Suspension) GetMoreSignals() bool {
+	if x != nil {
+		return x.MoreSignals
+	}
+	return false
+}
+
+func (x *Suspension) GetChildren() uint32 {
+	if x != nil {
+		return x.Children
+	}
+	return 0
+}
+
+func (x *Suspension) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
 // JobSummary has the parts of a job that its creator wrote and would recognize. Show the first of name, task, command and key that is
 // set, or else the job's id. A task or command above 1,024 bytes has "…" in place of its middle.
 type JobSummary struct {
@@ -1089,7 +1217,7 @@ type JobSummary struct {
 
 func (x *JobSummary) Reset() {
 	*x = JobSummary{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1229,7 @@ func (x *JobSummary) String() string {
 func (*JobSummary) ProtoMessage() {}
 
 func (x *JobSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1242,7 @@ func (x *JobSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSummary.ProtoReflect.Descriptor instead.
 func (*JobSummary) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *JobSummary) GetName() string {
@@ -1188,7 +1316,7 @@ type LogLine struct {
 
 func (x *LogLine) Reset() {
 	*x = LogLine{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1328,7 @@ func (x *LogLine) String() string {
 func (*LogLine) ProtoMessage() {}
 
 func (x *LogLine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1341,7 @@ func (x *LogLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
 func (*LogLine) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LogLine) GetNumber() uint64 {
@@ -1295,13 +1423,15 @@ type Requeue struct {
 	JobVersion uint64 `protobuf:"varint,9,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	// The request's repeat_steps.
 	RepeatedSteps []string `protobuf:"bytes,10,rep,name=repeated_steps,json=repeatedSteps,proto3" json:"repeated_steps,omitempty"`
+	// The request's forget.
+	Forgotten     []string `protobuf:"bytes,11,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1313,7 +1443,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1326,7 +1456,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Requeue) GetTime() *timestamppb.Timestamp {
@@ -1399,6 +1529,13 @@ func (x *Requeue) GetRepeatedSteps() []string {
 	return nil
 }
 
+func (x *Requeue) GetForgotten() []string {
+	if x != nil {
+		return x.Forgotten
+	}
+	return nil
+}
+
 // RangeVerdict records why a range of a job's occurrences produced no executions.
 type RangeVerdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1427,7 +1564,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1576,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1589,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RangeVerdict) GetFrom() *timestamppb.Timestamp {
@@ -1526,7 +1663,7 @@ type LateAttempt struct {
 
 func (x *LateAttempt) Reset() {
 	*x = LateAttempt{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1538,7 +1675,7 @@ func (x *LateAttempt) String() string {
 func (*LateAttempt) ProtoMessage() {}
 
 func (x *LateAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1551,7 +1688,7 @@ func (x *LateAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateAttempt.ProtoReflect.Descriptor instead.
 func (*LateAttempt) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LateAttempt) GetExecutionId() string {
@@ -1619,7 +1756,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1768,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1781,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Task) GetId() string {
@@ -1710,7 +1847,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xed\x0e\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\x83\x10\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1771,12 +1908,28 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\n" +
 	"item_value\x189 \x01(\tR\titemValue\x128\n" +
 	"\vjob_summary\x18: \x01(\v2\x17.carillon.v1.JobSummaryR\n" +
-	"jobSummaryB\x0f\n" +
+	"jobSummary\x12\x1f\n" +
+	"\vhas_journal\x18; \x01(\bR\n" +
+	"hasJournal\x127\n" +
+	"\n" +
+	"suspension\x18< \x01(\v2\x17.carillon.v1.SuspensionR\n" +
+	"suspension\x12\x1b\n" +
+	"\tparent_id\x18= \x01(\tR\bparentId\x12\x1d\n" +
+	"\n" +
+	"child_name\x18> \x01(\tR\tchildNameB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_jsonB\a\n" +
-	"\x05_item\"\x94\x01\n" +
+	"\x05_item\"\xc3\x01\n" +
+	"\n" +
+	"Suspension\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
+	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12\x18\n" +
+	"\asignals\x18\x03 \x03(\tR\asignals\x12!\n" +
+	"\fmore_signals\x18\x04 \x01(\bR\vmoreSignals\x12\x1a\n" +
+	"\bchildren\x18\x05 \x01(\rR\bchildren\x12\x10\n" +
+	"\x03all\x18\x06 \x01(\bR\x03all\"\x94\x01\n" +
 	"\n" +
 	"JobSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -1793,7 +1946,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x18\n" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12%\n" +
 	"\x0efencing_number\x18\a \x01(\x04R\rfencingNumber\x12%\n" +
-	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\xea\x02\n" +
+	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\x88\x03\n" +
 	"\aRequeue\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12#\n" +
 	"\rafter_attempt\x18\x02 \x01(\rR\fafterAttempt\x12\x0e\n" +
@@ -1808,7 +1961,8 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\vjob_version\x18\t \x01(\x04R\n" +
 	"jobVersion\x12%\n" +
 	"\x0erepeated_steps\x18\n" +
-	" \x03(\tR\rrepeatedSteps\"\x89\x02\n" +
+	" \x03(\tR\rrepeatedSteps\x12\x1c\n" +
+	"\tforgotten\x18\v \x03(\tR\tforgotten\"\x89\x02\n" +
 	"\fRangeVerdict\x12.\n" +
 	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
 	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12\x14\n" +
@@ -1903,7 +2057,7 @@ func file_carillon_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_carillon_v1_execution_proto_goTypes = []any{
 	(ExecutionKind)(0),            // 0: carillon.v1.ExecutionKind
 	(ExecutionState)(0),           // 1: carillon.v1.ExecutionState
@@ -1914,49 +2068,52 @@ var file_carillon_v1_execution_proto_goTypes = []any{
 	(PayloadFormat)(0),            // 6: carillon.v1.PayloadFormat
 	(*Attempt)(nil),               // 7: carillon.v1.Attempt
 	(*Execution)(nil),             // 8: carillon.v1.Execution
-	(*JobSummary)(nil),            // 9: carillon.v1.JobSummary
-	(*LogLine)(nil),               // 10: carillon.v1.LogLine
-	(*Requeue)(nil),               // 11: carillon.v1.Requeue
-	(*RangeVerdict)(nil),          // 12: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),           // 13: carillon.v1.LateAttempt
-	(*Task)(nil),                  // 14: carillon.v1.Task
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
+	(*Suspension)(nil),            // 9: carillon.v1.Suspension
+	(*JobSummary)(nil),            // 10: carillon.v1.JobSummary
+	(*LogLine)(nil),               // 11: carillon.v1.LogLine
+	(*Requeue)(nil),               // 12: carillon.v1.Requeue
+	(*RangeVerdict)(nil),          // 13: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),           // 14: carillon.v1.LateAttempt
+	(*Task)(nil),                  // 15: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
 }
 var file_carillon_v1_execution_proto_depIdxs = []int32{
-	15, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	15, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	16, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	16, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	3,  // 2: carillon.v1.Attempt.outcome:type_name -> carillon.v1.Outcome
-	16, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
+	17, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
 	0,  // 4: carillon.v1.Execution.kind:type_name -> carillon.v1.ExecutionKind
-	15, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
+	16, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
 	1,  // 6: carillon.v1.Execution.state:type_name -> carillon.v1.ExecutionState
 	7,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
-	15, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	15, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
-	16, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
-	15, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
-	15, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
+	16, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	16, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
+	17, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
+	16, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
+	16, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
 	2,  // 13: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
-	11, // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
-	15, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
-	9,  // 16: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
-	15, // 17: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
-	4,  // 18: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
-	5,  // 19: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
-	15, // 20: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
-	15, // 21: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
-	15, // 22: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
-	15, // 23: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
-	3,  // 24: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
-	15, // 25: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
-	15, // 26: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
-	15, // 27: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	12, // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
+	16, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
+	10, // 16: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
+	9,  // 17: carillon.v1.Execution.suspension:type_name -> carillon.v1.Suspension
+	16, // 18: carillon.v1.Suspension.deadline:type_name -> google.protobuf.Timestamp
+	16, // 19: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
+	4,  // 20: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
+	5,  // 21: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
+	16, // 22: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
+	16, // 23: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
+	16, // 24: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
+	16, // 25: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
+	3,  // 26: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
+	16, // 27: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
+	16, // 28: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
+	16, // 29: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_proto_init() }
@@ -1972,7 +2129,7 @@ func file_carillon_v1_execution_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_proto_rawDesc), len(file_carillon_v1_execution_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -608,7 +608,9 @@ type ListExecutionsRequest struct {
 	// see known_from. A page has at most 100 executions. It cannot be combined with a stale read.
 	NewestFirst bool `protobuf:"varint,21,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
 	// Include job_summary and item_value.
-	WithSummary   bool `protobuf:"varint,26,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
+	WithSummary bool `protobuf:"varint,26,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
+	// If true, only executions that have a suspension. If false, only those that have none.
+	Suspended     *bool `protobuf:"varint,27,opt,name=suspended,proto3,oneof" json:"suspended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -793,6 +795,13 @@ func (x *ListExecutionsRequest) GetNewestFirst() bool {
 func (x *ListExecutionsRequest) GetWithSummary() bool {
 	if x != nil {
 		return x.WithSummary
+	}
+	return false
+}
+
+func (x *ListExecutionsRequest) GetSuspended() bool {
+	if x != nil && x.Suspended != nil {
+		return *x.Suspended
 	}
 	return false
 }
@@ -1228,7 +1237,10 @@ type RequeueDeadLettersRequest struct {
 	UseCurrentDefinition bool `protobuf:"varint,11,opt,name=use_current_definition,json=useCurrentDefinition,proto3" json:"use_current_definition,omitempty"`
 	// Up to 100 steps of a workflow run to run again from the start, with the steps after them, even if they succeeded. They get
 	// new execution ids. A dead letter that lacks one of these steps is refused.
-	RepeatSteps   []string `protobuf:"bytes,12,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
+	RepeatSteps []string `protobuf:"bytes,12,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
+	// Up to 100 names to remove from each execution's journal, so that these durable steps run again. A wait takes the signal that it
+	// received with it. A dead letter is refused if it lacks one of the names, or if one is a child that has not ended.
+	Forget        []string `protobuf:"bytes,13,rep,name=forget,proto3" json:"forget,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1350,6 +1362,13 @@ func (x *RequeueDeadLettersRequest) GetUseCurrentDefinition() bool {
 func (x *RequeueDeadLettersRequest) GetRepeatSteps() []string {
 	if x != nil {
 		return x.RepeatSteps
+	}
+	return nil
+}
+
+func (x *RequeueDeadLettersRequest) GetForget() []string {
+	if x != nil {
+		return x.Forget
 	}
 	return nil
 }
@@ -1605,7 +1624,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x03 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xef\a\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xa8\b\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -1633,7 +1652,10 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x0ffinished_before\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x0efinishedBefore\x12 \n" +
 	"\ahandler\x18\x14 \x01(\tB\x06ڙ*\x02\b\x03R\ahandler\x12)\n" +
 	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirst\x12+\n" +
-	"\fwith_summary\x18\x1a \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummaryJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
+	"\fwith_summary\x18\x1a \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12)\n" +
+	"\tsuspended\x18\x1b \x01(\bB\x06ڙ*\x02\b\x04H\x00R\tsuspended\x88\x01\x01B\f\n" +
+	"\n" +
+	"_suspendedJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
 	"\x16ListExecutionsResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
@@ -1663,7 +1685,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x18DeadLetterSequenceFilter\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x19\n" +
-	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\xb0\x05\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\xd0\x05\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12I\n" +
@@ -1679,7 +1701,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x05group\x18\n" +
 	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12<\n" +
 	"\x16use_current_definition\x18\v \x01(\bB\x06ڙ*\x02\b\x04R\x14useCurrentDefinition\x12)\n" +
-	"\frepeat_steps\x18\f \x03(\tB\x06ڙ*\x02\b\x04R\vrepeatStepsB\n" +
+	"\frepeat_steps\x18\f \x03(\tB\x06ڙ*\x02\b\x04R\vrepeatSteps\x12\x1e\n" +
+	"\x06forget\x18\r \x03(\tB\x06ڙ*\x02\b\x04R\x06forgetB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
@@ -1823,6 +1846,7 @@ func file_carillon_v1_execution_service_proto_init() {
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_workflow_proto_init()
+	file_carillon_v1_execution_service_proto_msgTypes[6].OneofWrappers = []any{}
 	file_carillon_v1_execution_service_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

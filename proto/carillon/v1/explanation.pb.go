@@ -90,6 +90,12 @@ const (
 	Reason_REASON_WORKFLOW Reason = 30
 	// The last worker did not know the job's handler or one of its arguments, so the job waits for a newer one.
 	Reason_REASON_OUTDATED_WORKER Reason = 31
+	// The handler sleeps.
+	Reason_REASON_SLEEPING Reason = 32
+	// The handler waits for a signal.
+	Reason_REASON_SIGNAL Reason = 33
+	// The handler waits for child jobs.
+	Reason_REASON_CHILDREN Reason = 34
 )
 
 // Enum value maps for Reason.
@@ -127,6 +133,9 @@ var (
 		29: "REASON_SEQUENCE",
 		30: "REASON_WORKFLOW",
 		31: "REASON_OUTDATED_WORKER",
+		32: "REASON_SLEEPING",
+		33: "REASON_SIGNAL",
+		34: "REASON_CHILDREN",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":       0,
@@ -161,6 +170,9 @@ var (
 		"REASON_SEQUENCE":          29,
 		"REASON_WORKFLOW":          30,
 		"REASON_OUTDATED_WORKER":   31,
+		"REASON_SLEEPING":          32,
+		"REASON_SIGNAL":            33,
+		"REASON_CHILDREN":          34,
 	}
 )
 
@@ -315,7 +327,7 @@ const file_carillon_v1_explanation_proto_rawDesc = "" +
 	"\acommand\x18\x05 \x01(\tR\acommand\x12\x18\n" +
 	"\asubject\x18\x06 \x01(\tR\asubject\x12!\n" +
 	"\fexecution_id\x18\a \x01(\tR\vexecutionId\x120\n" +
-	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until*\xd9\x05\n" +
+	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until*\x96\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x15\n" +
@@ -349,7 +361,10 @@ const file_carillon_v1_explanation_proto_rawDesc = "" +
 	"\x0eREASON_DELETED\x10\x1c\x12\x13\n" +
 	"\x0fREASON_SEQUENCE\x10\x1d\x12\x13\n" +
 	"\x0fREASON_WORKFLOW\x10\x1e\x12\x1a\n" +
-	"\x16REASON_OUTDATED_WORKER\x10\x1fBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x16REASON_OUTDATED_WORKER\x10\x1f\x12\x13\n" +
+	"\x0fREASON_SLEEPING\x10 \x12\x11\n" +
+	"\rREASON_SIGNAL\x10!\x12\x13\n" +
+	"\x0fREASON_CHILDREN\x10\"BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_explanation_proto_rawDescOnce sync.Once

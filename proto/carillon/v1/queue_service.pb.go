@@ -381,8 +381,12 @@ type QueueBacklog struct {
 	// Whether counting stopped early, so that the corresponding count is only a lower bound.
 	BlockedIsMore          bool `protobuf:"varint,14,opt,name=blocked_is_more,json=blockedIsMore,proto3" json:"blocked_is_more,omitempty"`
 	StalledSequencesIsMore bool `protobuf:"varint,15,opt,name=stalled_sequences_is_more,json=stalledSequencesIsMore,proto3" json:"stalled_sequences_is_more,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// Executions that sleep, or wait for a signal or a child. They are not counted in retrying.
+	Suspended uint64 `protobuf:"varint,16,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	// Whether counting stopped early, so that suspended is only a lower bound.
+	SuspendedIsMore bool `protobuf:"varint,17,opt,name=suspended_is_more,json=suspendedIsMore,proto3" json:"suspended_is_more,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *QueueBacklog) Reset() {
@@ -523,6 +527,20 @@ func (x *QueueBacklog) GetBlockedIsMore() bool {
 func (x *QueueBacklog) GetStalledSequencesIsMore() bool {
 	if x != nil {
 		return x.StalledSequencesIsMore
+	}
+	return false
+}
+
+func (x *QueueBacklog) GetSuspended() uint64 {
+	if x != nil {
+		return x.Suspended
+	}
+	return 0
+}
+
+func (x *QueueBacklog) GetSuspendedIsMore() bool {
+	if x != nil {
+		return x.SuspendedIsMore
 	}
 	return false
 }
@@ -1483,7 +1501,7 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x0ePriorityShares\x12\x18\n" +
 	"\aweights\x18\x01 \x03(\rR\aweights\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12#\n" +
-	"\rfloor_percent\x18\x03 \x01(\rR\ffloorPercent\"\x86\x05\n" +
+	"\rfloor_percent\x18\x03 \x01(\rR\ffloorPercent\"\xd0\x05\n" +
 	"\fQueueBacklog\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x04R\x05ready\x12\"\n" +
 	"\rready_is_more\x18\x02 \x01(\bR\vreadyIsMore\x12F\n" +
@@ -1503,7 +1521,9 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\ablocked\x18\f \x01(\x04R\ablocked\x12+\n" +
 	"\x11stalled_sequences\x18\r \x01(\x04R\x10stalledSequences\x12&\n" +
 	"\x0fblocked_is_more\x18\x0e \x01(\bR\rblockedIsMore\x129\n" +
-	"\x19stalled_sequences_is_more\x18\x0f \x01(\bR\x16stalledSequencesIsMore\"z\n" +
+	"\x19stalled_sequences_is_more\x18\x0f \x01(\bR\x16stalledSequencesIsMore\x12\x1c\n" +
+	"\tsuspended\x18\x10 \x01(\x04R\tsuspended\x12*\n" +
+	"\x11suspended_is_more\x18\x11 \x01(\bR\x0fsuspendedIsMore\"z\n" +
 	"\tQueueLeft\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +

@@ -453,8 +453,10 @@ type GetQuarantineResponse struct {
 	JobsIncomplete bool `protobuf:"varint,5,opt,name=jobs_incomplete,json=jobsIncomplete,proto3" json:"jobs_incomplete,omitempty"`
 	// The number of unfinished backfills and requeues by filter, counted once for each shard.
 	UnfinishedTasks uint64 `protobuf:"varint,6,opt,name=unfinished_tasks,json=unfinishedTasks,proto3" json:"unfinished_tasks,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Executions that sleep, or wait for a signal or a child. Signals that were sent after the backup must be sent again.
+	Suspended     uint64 `protobuf:"varint,15,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetQuarantineResponse) Reset() {
@@ -525,6 +527,13 @@ func (x *GetQuarantineResponse) GetJobsIncomplete() bool {
 func (x *GetQuarantineResponse) GetUnfinishedTasks() uint64 {
 	if x != nil {
 		return x.UnfinishedTasks
+	}
+	return 0
+}
+
+func (x *GetQuarantineResponse) GetSuspended() uint64 {
+	if x != nil {
+		return x.Suspended
 	}
 	return 0
 }
@@ -673,7 +682,7 @@ const file_carillon_v1_restore_service_proto_rawDesc = "" +
 	"\rone_shot_jobs\x18\x06 \x01(\x04R\voneShotJobs\x12%\n" +
 	"\x0erecurring_jobs\x18\a \x01(\x04R\rrecurringJobs\"H\n" +
 	"\x14GetQuarantineRequest\x120\n" +
-	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xab\x02\n" +
+	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xc9\x02\n" +
 	"\x15GetQuarantineResponse\x127\n" +
 	"\n" +
 	"quarantine\x18\x01 \x01(\v2\x17.carillon.v1.QuarantineR\n" +
@@ -682,7 +691,8 @@ const file_carillon_v1_restore_service_proto_rawDesc = "" +
 	"\x06queues\x18\x03 \x03(\v2\x14.carillon.v1.DueWorkR\x06queues\x12+\n" +
 	"\x11queues_incomplete\x18\x04 \x01(\bR\x10queuesIncomplete\x12'\n" +
 	"\x0fjobs_incomplete\x18\x05 \x01(\bR\x0ejobsIncomplete\x12)\n" +
-	"\x10unfinished_tasks\x18\x06 \x01(\x04R\x0funfinishedTasks\"\xaa\x01\n" +
+	"\x10unfinished_tasks\x18\x06 \x01(\x04R\x0funfinishedTasks\x12\x1c\n" +
+	"\tsuspended\x18\x0f \x01(\x04R\tsuspended\"\xaa\x01\n" +
 	"\x18ReleaseQuarantineRequest\x12,\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x18.carillon.v1.ReleaseModeR\x04mode\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12.\n" +

@@ -272,6 +272,11 @@ func (m *GetQuarantineResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error)
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Suspended != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Suspended))
+		i--
+		dAtA[i] = 0x78
+	}
 	if m.UnfinishedTasks != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.UnfinishedTasks))
 		i--
@@ -556,6 +561,9 @@ func (m *GetQuarantineResponse) SizeVT() (n int) {
 	}
 	if m.UnfinishedTasks != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.UnfinishedTasks))
+	}
+	if m.Suspended != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Suspended))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -1399,6 +1407,25 @@ func (m *GetQuarantineResponse) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.UnfinishedTasks |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Suspended", wireType)
+			}
+			m.Suspended = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Suspended |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -2446,6 +2473,25 @@ func (m *GetQuarantineResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.UnfinishedTasks |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 15:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Suspended", wireType)
+			}
+			m.Suspended = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Suspended |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

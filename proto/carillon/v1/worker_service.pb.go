@@ -342,7 +342,9 @@ type Lease struct {
 	// The payload as UTF-8 text. Set instead of payload if the request's payload_format asks for it.
 	PayloadText *string `protobuf:"bytes,22,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
 	// The payload as JSON text; in REST, the JSON value itself. Set instead of payload if payload_format asks for it.
-	PayloadJson   *string `protobuf:"bytes,23,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	PayloadJson *string `protobuf:"bytes,23,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
+	// Whether the execution has a journal; see LoadJournal.
+	HasJournal    bool `protobuf:"varint,24,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -536,6 +538,13 @@ func (x *Lease) GetPayloadJson() string {
 		return *x.PayloadJson
 	}
 	return ""
+}
+
+func (x *Lease) GetHasJournal() bool {
+	if x != nil {
+		return x.HasJournal
+	}
+	return false
 }
 
 // HeartbeatRequest carries up to 10,000 items or 32 MiB.
@@ -1103,15 +1112,20 @@ func (x *Failed) GetWaitForUpgrade() *durationpb.Duration {
 	return nil
 }
 
-// Snoozed ends the attempt and postpones the next one. Exactly one of until and delay must be set. Snoozing never makes
-// the execution a dead letter.
+// Snoozed ends the attempt and postpones the next one. Exactly one of until, delay and awaits must be set. Snoozing never
+// makes the execution a dead letter.
 type Snoozed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// When to run the next attempt: after 1970 and at most 100 years ahead. A time in the past means immediately.
 	Until *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=until,proto3" json:"until,omitempty"`
 	// The delay before the next attempt, 0 to 100 years. It counts from when the server first accepts the completion, so
 	// retrying the request does not extend it.
-	Delay         *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
+	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
+	// Up to 1,000 names in the execution's journal. The next attempt is due when one of these entries has finished or can finish, which
+	// may be at once. It has a full budget of retries.
+	Awaits []string `protobuf:"bytes,3,rep,name=awaits,proto3" json:"awaits,omitempty"`
+	// Wait for all of awaits instead, provided that those which are pending are all children.
+	AwaitsAll     bool `protobuf:"varint,4,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1158,6 +1172,20 @@ func (x *Snoozed) GetDelay() *durationpb.Duration {
 		return x.Delay
 	}
 	return nil
+}
+
+func (x *Snoozed) GetAwaits() []string {
+	if x != nil {
+		return x.Awaits
+	}
+	return nil
+}
+
+func (x *Snoozed) GetAwaitsAll() bool {
+	if x != nil {
+		return x.AwaitsAll
+	}
+	return false
 }
 
 // Released returns the execution to its queue, where it is ready again immediately. The attempt is not counted.
@@ -1770,7 +1798,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
 	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
-	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\xf2\a\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\x93\b\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1798,7 +1826,9 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\abackoff\x18\x14 \x01(\v2\x19.google.protobuf.DurationR\abackoff\x12B\n" +
 	"\x0fattempt_timeout\x18\x15 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
 	"\fpayload_text\x18\x16 \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
-	"\fpayload_json\x18\x17 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x1a:\n" +
+	"\fpayload_json\x18\x17 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x12\x1f\n" +
+	"\vhas_journal\x18\x18 \x01(\bR\n" +
+	"hasJournal\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -1851,10 +1881,13 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
 	"\vretry_after\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12M\n" +
-	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\"l\n" +
+	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\"\xb3\x01\n" +
 	"\aSnoozed\x120\n" +
 	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
-	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\"\n" +
+	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1e\n" +
+	"\x06awaits\x18\x03 \x03(\tB\x06ڙ*\x02\b\x04R\x06awaits\x12%\n" +
+	"\n" +
+	"awaits_all\x18\x04 \x01(\bB\x06ڙ*\x02\b\x04R\tawaitsAll\"\n" +
 	"\n" +
 	"\bReleased\"Z\n" +
 	"\x0fCompleteRequest\x12\x16\n" +

@@ -203,7 +203,9 @@ type Command struct {
 	CancelSplit *CancelSplit `protobuf:"bytes,81,opt,name=cancel_split,json=cancelSplit,proto3" json:"cancel_split,omitempty"`
 	SealSplit   *SealSplit   `protobuf:"bytes,82,opt,name=seal_split,json=sealSplit,proto3" json:"seal_split,omitempty"`
 	// Level 4.
-	UndeleteJobs  *UndeleteJobs `protobuf:"bytes,90,opt,name=undelete_jobs,json=undeleteJobs,proto3" json:"undelete_jobs,omitempty"`
+	UndeleteJobs  *UndeleteJobs  `protobuf:"bytes,90,opt,name=undelete_jobs,json=undeleteJobs,proto3" json:"undelete_jobs,omitempty"`
+	JournalWrites *JournalWrites `protobuf:"bytes,91,opt,name=journal_writes,json=journalWrites,proto3" json:"journal_writes,omitempty"`
+	Signal        *Signal        `protobuf:"bytes,92,opt,name=signal,proto3" json:"signal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -507,6 +509,20 @@ func (x *Command) GetSealSplit() *SealSplit {
 func (x *Command) GetUndeleteJobs() *UndeleteJobs {
 	if x != nil {
 		return x.UndeleteJobs
+	}
+	return nil
+}
+
+func (x *Command) GetJournalWrites() *JournalWrites {
+	if x != nil {
+		return x.JournalWrites
+	}
+	return nil
+}
+
+func (x *Command) GetSignal() *Signal {
+	if x != nil {
+		return x.Signal
 	}
 	return nil
 }
@@ -2667,8 +2683,11 @@ type Completion struct {
 	// Level 4; ignored below it. For a failure, how long the execution may wait for a newer worker instead. It is not part of the digest,
 	// because a node of an earlier release drops it.
 	WaitForUpgradeMs int64 `protobuf:"varint,12,opt,name=wait_for_upgrade_ms,json=waitForUpgradeMs,proto3" json:"wait_for_upgrade_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 4; ignored below it. For SNOOZED, the journal entries to wait for instead of a time; see carillon.v1.Snoozed.
+	Awaits        []string `protobuf:"bytes,13,rep,name=awaits,proto3" json:"awaits,omitempty"`
+	AwaitsAll     bool     `protobuf:"varint,14,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Completion) Reset() {
@@ -2785,6 +2804,265 @@ func (x *Completion) GetWaitForUpgradeMs() int64 {
 	return 0
 }
 
+func (x *Completion) GetAwaits() []string {
+	if x != nil {
+		return x.Awaits
+	}
+	return nil
+}
+
+func (x *Completion) GetAwaitsAll() bool {
+	if x != nil {
+		return x.AwaitsAll
+	}
+	return false
+}
+
+// JournalWrites has at most 1,000 items, each with its own result.
+type JournalWrites struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*JournalWrite        `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalWrites) Reset() {
+	*x = JournalWrites{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalWrites) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalWrites) ProtoMessage() {}
+
+func (x *JournalWrites) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalWrites.ProtoReflect.Descriptor instead.
+func (*JournalWrites) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *JournalWrites) GetItems() []*JournalWrite {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+// JournalWrite adds an entry to the journal of a leased execution, or returns the one that has its name.
+type JournalWrite struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	Fencing     uint64                 `protobuf:"varint,2,opt,name=fencing,proto3" json:"fencing,omitempty"`
+	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// Any kind but SIGNAL.
+	Kind JournalKind `protobuf:"varint,4,opt,name=kind,proto3,enum=carillon.storage.v1.JournalKind" json:"kind,omitempty"`
+	// For RUN.
+	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
+	// For SLEEP and WAIT: the deadline, either as a time or as a delay from the entry's timestamp. A wait may have neither.
+	UntilMs  int64 `protobuf:"varint,6,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	DelayMs  int64 `protobuf:"varint,7,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	HasDelay bool  `protobuf:"varint,8,opt,name=has_delay,json=hasDelay,proto3" json:"has_delay,omitempty"`
+	// For WAIT.
+	Signals  []string `protobuf:"bytes,9,rep,name=signals,proto3" json:"signals,omitempty"`
+	Children []string `protobuf:"bytes,10,rep,name=children,proto3" json:"children,omitempty"`
+	// For CHILD. The state machine chooses its tenant and id.
+	Child         *CreateJob `protobuf:"bytes,11,opt,name=child,proto3" json:"child,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalWrite) Reset() {
+	*x = JournalWrite{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalWrite) ProtoMessage() {}
+
+func (x *JournalWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalWrite.ProtoReflect.Descriptor instead.
+func (*JournalWrite) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *JournalWrite) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+func (x *JournalWrite) GetFencing() uint64 {
+	if x != nil {
+		return x.Fencing
+	}
+	return 0
+}
+
+func (x *JournalWrite) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *JournalWrite) GetKind() JournalKind {
+	if x != nil {
+		return x.Kind
+	}
+	return JournalKind_JOURNAL_KIND_UNSPECIFIED
+}
+
+func (x *JournalWrite) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *JournalWrite) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *JournalWrite) GetDelayMs() int64 {
+	if x != nil {
+		return x.DelayMs
+	}
+	return 0
+}
+
+func (x *JournalWrite) GetHasDelay() bool {
+	if x != nil {
+		return x.HasDelay
+	}
+	return false
+}
+
+func (x *JournalWrite) GetSignals() []string {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+func (x *JournalWrite) GetChildren() []string {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *JournalWrite) GetChild() *CreateJob {
+	if x != nil {
+		return x.Child
+	}
+	return nil
+}
+
+// Signal adds a signal to an execution's journal. Its result has one item.
+type Signal struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
+	// The execution's row key, as read before proposing. A paused one-shot job needs none.
+	Hint          []byte `protobuf:"bytes,2,opt,name=hint,proto3" json:"hint,omitempty"`
+	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Payload       []byte `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Signal) Reset() {
+	*x = Signal{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Signal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Signal) ProtoMessage() {}
+
+func (x *Signal) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Signal.ProtoReflect.Descriptor instead.
+func (*Signal) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Signal) GetExecutionId() string {
+	if x != nil {
+		return x.ExecutionId
+	}
+	return ""
+}
+
+func (x *Signal) GetHint() []byte {
+	if x != nil {
+		return x.Hint
+	}
+	return nil
+}
+
+func (x *Signal) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Signal) GetPayload() []byte {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
 // CancelExecution ends a waiting, ready or retrying execution, or asks the holder of a leased one to stop.
 type CancelExecution struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -2800,7 +3078,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +3090,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +3103,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelExecution) GetExecutionId() string {
@@ -2870,7 +3148,7 @@ type RetryExecution struct {
 
 func (x *RetryExecution) Reset() {
 	*x = RetryExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2882,7 +3160,7 @@ func (x *RetryExecution) String() string {
 func (*RetryExecution) ProtoMessage() {}
 
 func (x *RetryExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2895,7 +3173,7 @@ func (x *RetryExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecution.ProtoReflect.Descriptor instead.
 func (*RetryExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RetryExecution) GetExecutionId() string {
@@ -2933,7 +3211,7 @@ type RequeueDead struct {
 
 func (x *RequeueDead) Reset() {
 	*x = RequeueDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2945,7 +3223,7 @@ func (x *RequeueDead) String() string {
 func (*RequeueDead) ProtoMessage() {}
 
 func (x *RequeueDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2958,7 +3236,7 @@ func (x *RequeueDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDead.ProtoReflect.Descriptor instead.
 func (*RequeueDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RequeueDead) GetExecutionIds() []string {
@@ -2995,7 +3273,7 @@ type PurgeDead struct {
 
 func (x *PurgeDead) Reset() {
 	*x = PurgeDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3285,7 @@ func (x *PurgeDead) String() string {
 func (*PurgeDead) ProtoMessage() {}
 
 func (x *PurgeDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3020,7 +3298,7 @@ func (x *PurgeDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDead.ProtoReflect.Descriptor instead.
 func (*PurgeDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PurgeDead) GetExecutionIds() []string {
@@ -3062,7 +3340,7 @@ type StartTask struct {
 
 func (x *StartTask) Reset() {
 	*x = StartTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3352,7 @@ func (x *StartTask) String() string {
 func (*StartTask) ProtoMessage() {}
 
 func (x *StartTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3365,7 @@ func (x *StartTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTask.ProtoReflect.Descriptor instead.
 func (*StartTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StartTask) GetId() string {
@@ -3153,7 +3431,7 @@ type StepTask struct {
 
 func (x *StepTask) Reset() {
 	*x = StepTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3165,7 +3443,7 @@ func (x *StepTask) String() string {
 func (*StepTask) ProtoMessage() {}
 
 func (x *StepTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3178,7 +3456,7 @@ func (x *StepTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTask.ProtoReflect.Descriptor instead.
 func (*StepTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StepTask) GetId() string {
@@ -3242,7 +3520,7 @@ type StartBackfill struct {
 
 func (x *StartBackfill) Reset() {
 	*x = StartBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3532,7 @@ func (x *StartBackfill) String() string {
 func (*StartBackfill) ProtoMessage() {}
 
 func (x *StartBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3545,7 @@ func (x *StartBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartBackfill.ProtoReflect.Descriptor instead.
 func (*StartBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StartBackfill) GetTenant() string {
@@ -3366,7 +3644,7 @@ type CancelBackfill struct {
 
 func (x *CancelBackfill) Reset() {
 	*x = CancelBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3378,7 +3656,7 @@ func (x *CancelBackfill) String() string {
 func (*CancelBackfill) ProtoMessage() {}
 
 func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3391,7 +3669,7 @@ func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfill.ProtoReflect.Descriptor instead.
 func (*CancelBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CancelBackfill) GetTenant() string {
@@ -3428,7 +3706,7 @@ type Housekeep struct {
 
 func (x *Housekeep) Reset() {
 	*x = Housekeep{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3718,7 @@ func (x *Housekeep) String() string {
 func (*Housekeep) ProtoMessage() {}
 
 func (x *Housekeep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3731,7 @@ func (x *Housekeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Housekeep.ProtoReflect.Descriptor instead.
 func (*Housekeep) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Housekeep) GetLimit() uint32 {
@@ -3489,7 +3767,7 @@ type Verify struct {
 
 func (x *Verify) Reset() {
 	*x = Verify{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3501,7 +3779,7 @@ func (x *Verify) String() string {
 func (*Verify) ProtoMessage() {}
 
 func (x *Verify) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3514,7 +3792,7 @@ func (x *Verify) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verify.ProtoReflect.Descriptor instead.
 func (*Verify) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Verify) GetId() string {
@@ -3528,7 +3806,7 @@ var File_carillon_storage_v1_commands_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\x1a\"carillon/storage/v1/undelete.proto\"\xaf\x01\n" +
+	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/journal.proto\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\x1a\"carillon/storage/v1/undelete.proto\"\xaf\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x128\n" +
@@ -3537,7 +3815,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x9c\x13\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x9c\x14\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3594,7 +3872,9 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\fcancel_split\x18Q \x01(\v2 .carillon.storage.v1.CancelSplitR\vcancelSplit\x12=\n" +
 	"\n" +
 	"seal_split\x18R \x01(\v2\x1e.carillon.storage.v1.SealSplitR\tsealSplit\x12F\n" +
-	"\rundelete_jobs\x18Z \x01(\v2!.carillon.storage.v1.UndeleteJobsR\fundeleteJobs\"F\n" +
+	"\rundelete_jobs\x18Z \x01(\v2!.carillon.storage.v1.UndeleteJobsR\fundeleteJobs\x12I\n" +
+	"\x0ejournal_writes\x18[ \x01(\v2\".carillon.storage.v1.JournalWritesR\rjournalWrites\x123\n" +
+	"\x06signal\x18\\ \x01(\v2\x1b.carillon.storage.v1.SignalR\x06signal\"F\n" +
 	"\bPutAudit\x12:\n" +
 	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
@@ -3779,7 +4059,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x17worker_enforces_timeout\x18\n" +
 	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xa5\x03\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xdc\x03\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -3794,7 +4074,30 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fhas_retry_after\x18\n" +
 	" \x01(\bR\rhasRetryAfter\x120\n" +
 	"\x04logs\x18\v \x03(\v2\x1c.carillon.storage.v1.LogLineR\x04logs\x12-\n" +
-	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\"\x83\x01\n" +
+	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\x12\x16\n" +
+	"\x06awaits\x18\r \x03(\tR\x06awaits\x12\x1d\n" +
+	"\n" +
+	"awaits_all\x18\x0e \x01(\bR\tawaitsAll\"H\n" +
+	"\rJournalWrites\x127\n" +
+	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xea\x02\n" +
+	"\fJournalWrite\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
+	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x124\n" +
+	"\x04kind\x18\x04 \x01(\x0e2 .carillon.storage.v1.JournalKindR\x04kind\x12\x14\n" +
+	"\x05value\x18\x05 \x01(\fR\x05value\x12\x19\n" +
+	"\buntil_ms\x18\x06 \x01(\x03R\auntilMs\x12\x19\n" +
+	"\bdelay_ms\x18\a \x01(\x03R\adelayMs\x12\x1b\n" +
+	"\thas_delay\x18\b \x01(\bR\bhasDelay\x12\x18\n" +
+	"\asignals\x18\t \x03(\tR\asignals\x12\x1a\n" +
+	"\bchildren\x18\n" +
+	" \x03(\tR\bchildren\x124\n" +
+	"\x05child\x18\v \x01(\v2\x1e.carillon.storage.v1.CreateJobR\x05child\"m\n" +
+	"\x06Signal\x12!\n" +
+	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
+	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
+	"\apayload\x18\x04 \x01(\fR\apayload\"\x83\x01\n" +
 	"\x0fCancelExecution\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x16\n" +
@@ -3872,7 +4175,7 @@ func file_carillon_storage_v1_commands_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_commands_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(LimitOf)(0),              // 0: carillon.storage.v1.LimitOf
 	(*Entry)(nil),             // 1: carillon.storage.v1.Entry
@@ -3904,40 +4207,44 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*Heartbeat)(nil),         // 27: carillon.storage.v1.Heartbeat
 	(*Completions)(nil),       // 28: carillon.storage.v1.Completions
 	(*Completion)(nil),        // 29: carillon.storage.v1.Completion
-	(*CancelExecution)(nil),   // 30: carillon.storage.v1.CancelExecution
-	(*RetryExecution)(nil),    // 31: carillon.storage.v1.RetryExecution
-	(*RequeueDead)(nil),       // 32: carillon.storage.v1.RequeueDead
-	(*PurgeDead)(nil),         // 33: carillon.storage.v1.PurgeDead
-	(*StartTask)(nil),         // 34: carillon.storage.v1.StartTask
-	(*StepTask)(nil),          // 35: carillon.storage.v1.StepTask
-	(*StartBackfill)(nil),     // 36: carillon.storage.v1.StartBackfill
-	(*CancelBackfill)(nil),    // 37: carillon.storage.v1.CancelBackfill
-	(*Housekeep)(nil),         // 38: carillon.storage.v1.Housekeep
-	(*Verify)(nil),            // 39: carillon.storage.v1.Verify
-	(*QueueSettings)(nil),     // 40: carillon.storage.v1.QueueSettings
-	(*TenantSettings)(nil),    // 41: carillon.storage.v1.TenantSettings
-	(*PauseRule)(nil),         // 42: carillon.storage.v1.PauseRule
-	(*ReleaseQuarantine)(nil), // 43: carillon.storage.v1.ReleaseQuarantine
-	(*Repair)(nil),            // 44: carillon.storage.v1.Repair
-	(*BeginSplit)(nil),        // 45: carillon.storage.v1.BeginSplit
-	(*CancelSplit)(nil),       // 46: carillon.storage.v1.CancelSplit
-	(*SealSplit)(nil),         // 47: carillon.storage.v1.SealSplit
-	(*UndeleteJobs)(nil),      // 48: carillon.storage.v1.UndeleteJobs
-	(*AuditRecord)(nil),       // 49: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),           // 50: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 51: carillon.storage.v1.Schedule
-	(CatchUp)(0),              // 52: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),          // 53: carillon.storage.v1.KeyValue
-	(*Template)(nil),          // 54: carillon.storage.v1.Template
-	(Overlap)(0),              // 55: carillon.storage.v1.Overlap
-	(JobState)(0),             // 56: carillon.storage.v1.JobState
-	(*Pause)(nil),             // 57: carillon.storage.v1.Pause
-	(*LogLine)(nil),           // 58: carillon.storage.v1.LogLine
-	(Outcome)(0),              // 59: carillon.storage.v1.Outcome
-	(*DeadLetterOrder)(nil),   // 60: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 61: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 62: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 63: carillon.storage.v1.Origin
+	(*JournalWrites)(nil),     // 30: carillon.storage.v1.JournalWrites
+	(*JournalWrite)(nil),      // 31: carillon.storage.v1.JournalWrite
+	(*Signal)(nil),            // 32: carillon.storage.v1.Signal
+	(*CancelExecution)(nil),   // 33: carillon.storage.v1.CancelExecution
+	(*RetryExecution)(nil),    // 34: carillon.storage.v1.RetryExecution
+	(*RequeueDead)(nil),       // 35: carillon.storage.v1.RequeueDead
+	(*PurgeDead)(nil),         // 36: carillon.storage.v1.PurgeDead
+	(*StartTask)(nil),         // 37: carillon.storage.v1.StartTask
+	(*StepTask)(nil),          // 38: carillon.storage.v1.StepTask
+	(*StartBackfill)(nil),     // 39: carillon.storage.v1.StartBackfill
+	(*CancelBackfill)(nil),    // 40: carillon.storage.v1.CancelBackfill
+	(*Housekeep)(nil),         // 41: carillon.storage.v1.Housekeep
+	(*Verify)(nil),            // 42: carillon.storage.v1.Verify
+	(*QueueSettings)(nil),     // 43: carillon.storage.v1.QueueSettings
+	(*TenantSettings)(nil),    // 44: carillon.storage.v1.TenantSettings
+	(*PauseRule)(nil),         // 45: carillon.storage.v1.PauseRule
+	(*ReleaseQuarantine)(nil), // 46: carillon.storage.v1.ReleaseQuarantine
+	(*Repair)(nil),            // 47: carillon.storage.v1.Repair
+	(*BeginSplit)(nil),        // 48: carillon.storage.v1.BeginSplit
+	(*CancelSplit)(nil),       // 49: carillon.storage.v1.CancelSplit
+	(*SealSplit)(nil),         // 50: carillon.storage.v1.SealSplit
+	(*UndeleteJobs)(nil),      // 51: carillon.storage.v1.UndeleteJobs
+	(*AuditRecord)(nil),       // 52: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 53: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 54: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 55: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 56: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 57: carillon.storage.v1.Template
+	(Overlap)(0),              // 58: carillon.storage.v1.Overlap
+	(JobState)(0),             // 59: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 60: carillon.storage.v1.Pause
+	(*LogLine)(nil),           // 61: carillon.storage.v1.LogLine
+	(Outcome)(0),              // 62: carillon.storage.v1.Outcome
+	(JournalKind)(0),          // 63: carillon.storage.v1.JournalKind
+	(*DeadLetterOrder)(nil),   // 64: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 65: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 66: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 67: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -3950,76 +4257,81 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	25, // 7: carillon.storage.v1.Command.claim:type_name -> carillon.storage.v1.Claim
 	26, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
 	28, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
-	30, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
-	32, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
-	33, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
-	34, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
-	35, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
-	40, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
-	41, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
-	38, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
+	33, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
+	35, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
+	36, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
+	37, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
+	38, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
+	43, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
+	44, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
+	41, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
 	16, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
-	39, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
+	42, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
 	12, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
 	14, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
-	42, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
+	45, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
 	20, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
-	36, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
-	37, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
+	39, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
+	40, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
 	6,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
 	8,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
 	4,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
 	3,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
-	31, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
-	43, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
-	44, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
-	45, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
-	46, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
-	47, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
-	48, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
-	49, // 37: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	5,  // 38: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	7,  // 39: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 40: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 41: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 42: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 43: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	11, // 44: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	13, // 45: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	50, // 46: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 47: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	51, // 48: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	52, // 49: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	53, // 50: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	54, // 51: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	55, // 52: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	50, // 53: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	51, // 54: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	52, // 55: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	53, // 56: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	54, // 57: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	56, // 58: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	55, // 59: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	50, // 60: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	57, // 61: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	18, // 62: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	24, // 63: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	27, // 64: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	58, // 65: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
-	29, // 66: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	59, // 67: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	58, // 68: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
-	60, // 69: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	60, // 70: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	61, // 71: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	62, // 72: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	60, // 73: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	63, // 74: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	75, // [75:75] is the sub-list for method output_type
-	75, // [75:75] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	34, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
+	46, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
+	47, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
+	48, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
+	49, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
+	50, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
+	51, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
+	30, // 37: carillon.storage.v1.Command.journal_writes:type_name -> carillon.storage.v1.JournalWrites
+	32, // 38: carillon.storage.v1.Command.signal:type_name -> carillon.storage.v1.Signal
+	52, // 39: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	5,  // 40: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	7,  // 41: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 42: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	9,  // 43: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 44: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 45: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	11, // 46: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	13, // 47: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	53, // 48: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	18, // 49: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	54, // 50: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	55, // 51: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	56, // 52: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	57, // 53: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	58, // 54: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	53, // 55: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	54, // 56: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	55, // 57: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	56, // 58: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	57, // 59: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	59, // 60: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	58, // 61: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	53, // 62: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	60, // 63: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	18, // 64: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	24, // 65: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	27, // 66: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	61, // 67: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
+	29, // 68: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	62, // 69: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	61, // 70: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
+	31, // 71: carillon.storage.v1.JournalWrites.items:type_name -> carillon.storage.v1.JournalWrite
+	63, // 72: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
+	18, // 73: carillon.storage.v1.JournalWrite.child:type_name -> carillon.storage.v1.CreateJob
+	64, // 74: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	64, // 75: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	65, // 76: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	66, // 77: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	64, // 78: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	67, // 79: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	80, // [80:80] is the sub-list for method output_type
+	80, // [80:80] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -4027,6 +4339,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 	if File_carillon_storage_v1_commands_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_journal_proto_init()
 	file_carillon_storage_v1_quarantine_proto_init()
 	file_carillon_storage_v1_records_proto_init()
 	file_carillon_storage_v1_repair_proto_init()
@@ -4038,7 +4351,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_commands_proto_rawDesc), len(file_carillon_storage_v1_commands_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2000,7 +2000,11 @@ type Job struct {
 	// Level 4. Set in the tombstone of a one-shot job that was removed with its history or its dead letter, and not by a delete.
 	Expired bool `protobuf:"varint,78,opt,name=expired,proto3" json:"expired,omitempty"`
 	// Level 4. Set while further parts of an undeleted job are expected.
-	Undeletion    *Undeletion `protobuf:"bytes,79,opt,name=undeletion,proto3" json:"undeletion,omitempty"`
+	Undeletion *Undeletion `protobuf:"bytes,79,opt,name=undeletion,proto3" json:"undeletion,omitempty"`
+	// Level 4. Copies of the fields of a one-shot job's execution, which has no row while the job is paused. has_journal is set only by a
+	// signal that arrives before the job has fired.
+	HasJournal    bool    `protobuf:"varint,80,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	Parent        *Parent `protobuf:"bytes,81,opt,name=parent,proto3" json:"parent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2388,6 +2392,20 @@ func (x *Job) GetExpired() bool {
 func (x *Job) GetUndeletion() *Undeletion {
 	if x != nil {
 		return x.Undeletion
+	}
+	return nil
+}
+
+func (x *Job) GetHasJournal() bool {
+	if x != nil {
+		return x.HasJournal
+	}
+	return false
+}
+
+func (x *Job) GetParent() *Parent {
+	if x != nil {
+		return x.Parent
 	}
 	return nil
 }
@@ -2870,8 +2888,14 @@ type Execution struct {
 	// Level 4. When a worker first reported that it is too old for the execution. A requeue clears it, and so does a report from a worker
 	// that is not too old.
 	UpgradeWaitStartedMs int64 `protobuf:"varint,65,opt,name=upgrade_wait_started_ms,json=upgradeWaitStartedMs,proto3" json:"upgrade_wait_started_ms,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Level 4. Set once the execution has a JournalIndex.
+	HasJournal bool `protobuf:"varint,73,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	// Level 4. Set while the execution is RETRYING because it waits for entries of its journal.
+	Suspension *Suspension `protobuf:"bytes,74,opt,name=suspension,proto3" json:"suspension,omitempty"`
+	// Level 4. Set for the scheduled execution of a child job.
+	Parent        *Parent `protobuf:"bytes,75,opt,name=parent,proto3" json:"parent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -3254,6 +3278,27 @@ func (x *Execution) GetUpgradeWaitStartedMs() int64 {
 	return 0
 }
 
+func (x *Execution) GetHasJournal() bool {
+	if x != nil {
+		return x.HasJournal
+	}
+	return false
+}
+
+func (x *Execution) GetSuspension() *Suspension {
+	if x != nil {
+		return x.Suspension
+	}
+	return nil
+}
+
+func (x *Execution) GetParent() *Parent {
+	if x != nil {
+		return x.Parent
+	}
+	return nil
+}
+
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
 type LogIndex struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3528,6 +3573,8 @@ type Requeue struct {
 	JobVersion uint64 `protobuf:"varint,9,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	// Level 4. DeadLetterOrder.repeat_steps.
 	RepeatedSteps []string `protobuf:"bytes,10,rep,name=repeated_steps,json=repeatedSteps,proto3" json:"repeated_steps,omitempty"`
+	// Level 4. DeadLetterOrder.forget.
+	Forgotten     []string `protobuf:"bytes,11,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3628,6 +3675,13 @@ func (x *Requeue) GetJobVersion() uint64 {
 func (x *Requeue) GetRepeatedSteps() []string {
 	if x != nil {
 		return x.RepeatedSteps
+	}
+	return nil
+}
+
+func (x *Requeue) GetForgotten() []string {
+	if x != nil {
+		return x.Forgotten
 	}
 	return nil
 }
@@ -3767,7 +3821,9 @@ type DeadLetterOrder struct {
 	// Level 4. Each execution adopts its job's template, before the changes above.
 	UseCurrentDefinition bool `protobuf:"varint,9,opt,name=use_current_definition,json=useCurrentDefinition,proto3" json:"use_current_definition,omitempty"`
 	// Level 4. The steps that begin a new generation, with their descendants. Sorted.
-	RepeatSteps   []string `protobuf:"bytes,10,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
+	RepeatSteps []string `protobuf:"bytes,10,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
+	// Level 4. The names of the journal entries to remove. Sorted.
+	Forget        []string `protobuf:"bytes,11,rep,name=forget,proto3" json:"forget,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3875,6 +3931,13 @@ func (x *DeadLetterOrder) GetUseCurrentDefinition() bool {
 func (x *DeadLetterOrder) GetRepeatSteps() []string {
 	if x != nil {
 		return x.RepeatSteps
+	}
+	return nil
+}
+
+func (x *DeadLetterOrder) GetForget() []string {
+	if x != nil {
+		return x.Forget
 	}
 	return nil
 }
@@ -4226,8 +4289,13 @@ type Meta struct {
 	// those of earlier levels.
 	RecurringIndexed     bool   `protobuf:"varint,120,opt,name=recurring_indexed,json=recurringIndexed,proto3" json:"recurring_indexed,omitempty"`
 	RecurringIndexCursor []byte `protobuf:"bytes,121,opt,name=recurring_index_cursor,json=recurringIndexCursor,proto3" json:"recurring_index_cursor,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Level 4. A gauge: the part of retrying that has a suspension.
+	Suspended uint64 `protobuf:"varint,122,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	// Level 4. Counters: the journal entries that handlers have added, and the signals that were accepted.
+	JournalEntriesTotal uint64 `protobuf:"varint,123,opt,name=journal_entries_total,json=journalEntriesTotal,proto3" json:"journal_entries_total,omitempty"`
+	SignalsTotal        uint64 `protobuf:"varint,124,opt,name=signals_total,json=signalsTotal,proto3" json:"signals_total,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -4664,6 +4732,27 @@ func (x *Meta) GetRecurringIndexCursor() []byte {
 		return x.RecurringIndexCursor
 	}
 	return nil
+}
+
+func (x *Meta) GetSuspended() uint64 {
+	if x != nil {
+		return x.Suspended
+	}
+	return 0
+}
+
+func (x *Meta) GetJournalEntriesTotal() uint64 {
+	if x != nil {
+		return x.JournalEntriesTotal
+	}
+	return 0
+}
+
+func (x *Meta) GetSignalsTotal() uint64 {
+	if x != nil {
+		return x.SignalsTotal
+	}
+	return 0
 }
 
 // Deferral keeps the due timers of a saturated shard from counting as missed.
@@ -7144,7 +7233,7 @@ var File_carillon_storage_v1_records_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/records.proto\x12\x13carillon.storage.v1\x1a\x1fcarillon/storage/v1/split.proto\"2\n" +
+	"!carillon/storage/v1/records.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/journal.proto\x1a\x1fcarillon/storage/v1/split.proto\"2\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\x92\x01\n" +
@@ -7233,7 +7322,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aheaders\x18\r \x03(\v2\x1d.carillon.storage.v1.KeyValueR\aheaders\x126\n" +
 	"\x05retry\x18\x0e \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12\x19\n" +
 	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\xe0\x0f\n" +
+	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\xb6\x10\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -7298,7 +7387,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aexpired\x18N \x01(\bR\aexpired\x12?\n" +
 	"\n" +
 	"undeletion\x18O \x01(\v2\x1f.carillon.storage.v1.UndeletionR\n" +
-	"undeletion\"q\n" +
+	"undeletion\x12\x1f\n" +
+	"\vhas_journal\x18P \x01(\bR\n" +
+	"hasJournal\x123\n" +
+	"\x06parent\x18Q \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\"q\n" +
 	"\n" +
 	"Undeletion\x12\x1d\n" +
 	"\n" +
@@ -7338,7 +7430,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xd8\x0e\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xef\x0f\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7399,7 +7491,13 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x11run_discriminator\x18@ \x01(\tR\x10runDiscriminator\x12\x1b\n" +
 	"\tcleans_up\x18F \x01(\bR\bcleansUp\x12H\n" +
 	"\x10updated_template\x18H \x01(\v2\x1d.carillon.storage.v1.TemplateR\x0fupdatedTemplate\x125\n" +
-	"\x17upgrade_wait_started_ms\x18A \x01(\x03R\x14upgradeWaitStartedMs\"\x91\x01\n" +
+	"\x17upgrade_wait_started_ms\x18A \x01(\x03R\x14upgradeWaitStartedMs\x12\x1f\n" +
+	"\vhas_journal\x18I \x01(\bR\n" +
+	"hasJournal\x12?\n" +
+	"\n" +
+	"suspension\x18J \x01(\v2\x1f.carillon.storage.v1.SuspensionR\n" +
+	"suspension\x123\n" +
+	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
@@ -7418,7 +7516,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x16\n" +
 	"\x06stream\x18\x04 \x01(\rR\x06stream\x12\x12\n" +
-	"\x04text\x18\x05 \x01(\tR\x04text\"\xb4\x02\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\"\xd2\x02\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -7434,14 +7532,15 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\vjob_version\x18\t \x01(\x04R\n" +
 	"jobVersion\x12%\n" +
 	"\x0erepeated_steps\x18\n" +
-	" \x03(\tR\rrepeatedSteps\"F\n" +
+	" \x03(\tR\rrepeatedSteps\x12\x1c\n" +
+	"\tforgotten\x18\v \x03(\tR\tforgotten\"F\n" +
 	"\fRequeueNotes\x126\n" +
 	"\x05notes\x18\x01 \x03(\v2 .carillon.storage.v1.RequeueNoteR\x05notes\"\x98\x01\n" +
 	"\vRequeueNote\x128\n" +
 	"\x04kind\x18\x01 \x01(\x0e2$.carillon.storage.v1.RequeueNoteKindR\x04kind\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
 	"\fexecution_id\x18\x03 \x01(\tR\vexecutionId\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\tR\x06detail\"\x83\x03\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\x9b\x03\n" +
 	"\x0fDeadLetterOrder\x12\x0e\n" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x1d\n" +
 	"\n" +
@@ -7456,7 +7555,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0epayload_digest\x18\b \x01(\x06R\rpayloadDigest\x124\n" +
 	"\x16use_current_definition\x18\t \x01(\bR\x14useCurrentDefinition\x12!\n" +
 	"\frepeat_steps\x18\n" +
-	" \x03(\tR\vrepeatSteps\"\x85\x01\n" +
+	" \x03(\tR\vrepeatSteps\x12\x16\n" +
+	"\x06forget\x18\v \x03(\tR\x06forget\"\x85\x01\n" +
 	"\fRangeVerdict\x12\x17\n" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
 	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\x12\x14\n" +
@@ -7484,7 +7584,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xbc\x10\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xb3\x11\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -7556,7 +7656,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x11stalled_sequences\x18\\ \x01(\x04R\x10stalledSequences\x129\n" +
 	"\bdeferral\x18] \x01(\v2\x1d.carillon.storage.v1.DeferralR\bdeferral\x12+\n" +
 	"\x11recurring_indexed\x18x \x01(\bR\x10recurringIndexed\x124\n" +
-	"\x16recurring_index_cursor\x18y \x01(\fR\x14recurringIndexCursor\"j\n" +
+	"\x16recurring_index_cursor\x18y \x01(\fR\x14recurringIndexCursor\x12\x1c\n" +
+	"\tsuspended\x18z \x01(\x04R\tsuspended\x122\n" +
+	"\x15journal_entries_total\x18{ \x01(\x04R\x13journalEntriesTotal\x12#\n" +
+	"\rsignals_total\x18| \x01(\x04R\fsignalsTotal\"j\n" +
 	"\bDeferral\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
 	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +
@@ -8018,8 +8121,10 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*Event)(nil),             // 61: carillon.storage.v1.Event
 	(*EventRecord)(nil),       // 62: carillon.storage.v1.EventRecord
 	(*AuditRecord)(nil),       // 63: carillon.storage.v1.AuditRecord
-	(*Split)(nil),             // 64: carillon.storage.v1.Split
-	(*Seal)(nil),              // 65: carillon.storage.v1.Seal
+	(*Parent)(nil),            // 64: carillon.storage.v1.Parent
+	(*Suspension)(nil),        // 65: carillon.storage.v1.Suspension
+	(*Split)(nil),             // 66: carillon.storage.v1.Split
+	(*Seal)(nil),              // 67: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	38, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -8046,70 +8151,73 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	19, // 21: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
 	21, // 22: carillon.storage.v1.Job.sequence:type_name -> carillon.storage.v1.Sequence
 	24, // 23: carillon.storage.v1.Job.undeletion:type_name -> carillon.storage.v1.Undeletion
-	7,  // 24: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
-	2,  // 25: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
-	8,  // 26: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
-	7,  // 27: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
-	6,  // 28: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
-	20, // 29: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
-	7,  // 30: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
-	28, // 31: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
-	34, // 32: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
-	19, // 33: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
-	6,  // 34: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
-	20, // 35: carillon.storage.v1.Execution.updated_template:type_name -> carillon.storage.v1.Template
-	31, // 36: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	33, // 37: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	36, // 38: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
-	9,  // 39: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
-	23, // 40: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	4,  // 41: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	37, // 42: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	35, // 43: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
-	3,  // 44: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	29, // 45: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	42, // 46: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	42, // 47: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	64, // 48: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	65, // 49: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	64, // 50: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	41, // 51: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
-	10, // 52: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	14, // 53: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	27, // 54: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	44, // 55: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	48, // 56: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	19, // 57: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	14, // 58: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	27, // 59: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	48, // 60: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	46, // 61: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	49, // 62: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	49, // 63: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	51, // 64: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	53, // 65: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	55, // 66: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	27, // 67: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	11, // 68: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	60, // 69: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	2,  // 70: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	59, // 71: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	37, // 72: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	58, // 73: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	57, // 74: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	35, // 75: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
-	18, // 76: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	55, // 77: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	12, // 78: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	13, // 79: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 80: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 81: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	61, // 82: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	83, // [83:83] is the sub-list for method output_type
-	83, // [83:83] is the sub-list for method input_type
-	83, // [83:83] is the sub-list for extension type_name
-	83, // [83:83] is the sub-list for extension extendee
-	0,  // [0:83] is the sub-list for field type_name
+	64, // 24: carillon.storage.v1.Job.parent:type_name -> carillon.storage.v1.Parent
+	7,  // 25: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
+	2,  // 26: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
+	8,  // 27: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
+	7,  // 28: carillon.storage.v1.Attempt.state:type_name -> carillon.storage.v1.ExecutionState
+	6,  // 29: carillon.storage.v1.Execution.kind:type_name -> carillon.storage.v1.ExecutionKind
+	20, // 30: carillon.storage.v1.Execution.template:type_name -> carillon.storage.v1.Template
+	7,  // 31: carillon.storage.v1.Execution.state:type_name -> carillon.storage.v1.ExecutionState
+	28, // 32: carillon.storage.v1.Execution.attempts:type_name -> carillon.storage.v1.Attempt
+	34, // 33: carillon.storage.v1.Execution.requeues:type_name -> carillon.storage.v1.Requeue
+	19, // 34: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
+	6,  // 35: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
+	20, // 36: carillon.storage.v1.Execution.updated_template:type_name -> carillon.storage.v1.Template
+	65, // 37: carillon.storage.v1.Execution.suspension:type_name -> carillon.storage.v1.Suspension
+	64, // 38: carillon.storage.v1.Execution.parent:type_name -> carillon.storage.v1.Parent
+	31, // 39: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	33, // 40: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	36, // 41: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
+	9,  // 42: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
+	23, // 43: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	4,  // 44: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	37, // 45: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	35, // 46: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
+	3,  // 47: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	29, // 48: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	42, // 49: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	42, // 50: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	66, // 51: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	67, // 52: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	66, // 53: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	41, // 54: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
+	10, // 55: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	14, // 56: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 57: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	44, // 58: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	48, // 59: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	19, // 60: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	14, // 61: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 62: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	48, // 63: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	46, // 64: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	49, // 65: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	49, // 66: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	51, // 67: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	53, // 68: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	55, // 69: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	27, // 70: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	11, // 71: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	60, // 72: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 73: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	59, // 74: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	37, // 75: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	58, // 76: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	57, // 77: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	35, // 78: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
+	18, // 79: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	55, // 80: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	12, // 81: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	13, // 82: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 83: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 84: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	61, // 85: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	86, // [86:86] is the sub-list for method output_type
+	86, // [86:86] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -8117,6 +8225,7 @@ func file_carillon_storage_v1_records_proto_init() {
 	if File_carillon_storage_v1_records_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_journal_proto_init()
 	file_carillon_storage_v1_split_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -64,6 +64,8 @@ const (
 	RowAction_ROW_ACTION_RELEASE RowAction = 17
 	// Level 4. Add a recurring job to the index.
 	RowAction_ROW_ACTION_RECURRING_INDEX RowAction = 18
+	// Level 4. Derive the index of a journal from its entries.
+	RowAction_ROW_ACTION_JOURNAL_INDEX RowAction = 19
 )
 
 // Enum value maps for RowAction.
@@ -88,6 +90,7 @@ var (
 		16: "ROW_ACTION_DISCARD",
 		17: "ROW_ACTION_RELEASE",
 		18: "ROW_ACTION_RECURRING_INDEX",
+		19: "ROW_ACTION_JOURNAL_INDEX",
 	}
 	RowAction_value = map[string]int32{
 		"ROW_ACTION_UNSPECIFIED":        0,
@@ -109,6 +112,7 @@ var (
 		"ROW_ACTION_DISCARD":            16,
 		"ROW_ACTION_RELEASE":            17,
 		"ROW_ACTION_RECURRING_INDEX":    18,
+		"ROW_ACTION_JOURNAL_INDEX":      19,
 	}
 )
 
@@ -815,7 +819,7 @@ const file_carillon_storage_v1_repair_proto_rawDesc = "" +
 	"\fexecution_id\x18\x03 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x123\n" +
 	"\x06remedy\x18\x05 \x01(\x0e2\x1b.carillon.storage.v1.RemedyR\x06remedy\x120\n" +
-	"\x03row\x18\x06 \x01(\v2\x1e.carillon.storage.v1.RepairRowR\x03row*\xa6\x04\n" +
+	"\x03row\x18\x06 \x01(\v2\x1e.carillon.storage.v1.RepairRowR\x03row*\xc4\x04\n" +
 	"\tRowAction\x12\x1a\n" +
 	"\x16ROW_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ROW_ACTION_REMOVE_TIMER\x10\x01\x12\x1c\n" +
@@ -836,7 +840,8 @@ const file_carillon_storage_v1_repair_proto_rawDesc = "" +
 	"\x13ROW_ACTION_METERING\x10\x0f\x12\x16\n" +
 	"\x12ROW_ACTION_DISCARD\x10\x10\x12\x16\n" +
 	"\x12ROW_ACTION_RELEASE\x10\x11\x12\x1e\n" +
-	"\x1aROW_ACTION_RECURRING_INDEX\x10\x12*\xdd\x01\n" +
+	"\x1aROW_ACTION_RECURRING_INDEX\x10\x12\x12\x1c\n" +
+	"\x18ROW_ACTION_JOURNAL_INDEX\x10\x13*\xdd\x01\n" +
 	"\x06Remedy\x12\x16\n" +
 	"\x12REMEDY_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11REMEDY_DELETE_JOB\x10\x01\x12\x15\n" +

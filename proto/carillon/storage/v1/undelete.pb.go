@@ -252,12 +252,14 @@ type SavedExecution struct {
 	// Set if this is only the history record of a late attempt.
 	LateFencing uint64 `protobuf:"varint,3,opt,name=late_fencing,json=lateFencing,proto3" json:"late_fencing,omitempty"`
 	// The progress and the steps of a workflow run that has begun. Both are omitted if they are too large.
-	Run           *Run              `protobuf:"bytes,4,opt,name=run,proto3" json:"run,omitempty"`
-	Steps         []*SavedExecution `protobuf:"bytes,5,rep,name=steps,proto3" json:"steps,omitempty"`
-	LogIndex      *LogIndex         `protobuf:"bytes,6,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
-	LogPages      []*SavedLogPage   `protobuf:"bytes,7,rep,name=log_pages,json=logPages,proto3" json:"log_pages,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Run            *Run              `protobuf:"bytes,4,opt,name=run,proto3" json:"run,omitempty"`
+	Steps          []*SavedExecution `protobuf:"bytes,5,rep,name=steps,proto3" json:"steps,omitempty"`
+	LogIndex       *LogIndex         `protobuf:"bytes,6,opt,name=log_index,json=logIndex,proto3" json:"log_index,omitempty"`
+	LogPages       []*SavedLogPage   `protobuf:"bytes,7,rep,name=log_pages,json=logPages,proto3" json:"log_pages,omitempty"`
+	JournalIndex   *JournalIndex     `protobuf:"bytes,8,opt,name=journal_index,json=journalIndex,proto3" json:"journal_index,omitempty"`
+	JournalEntries []*JournalEntry   `protobuf:"bytes,9,rep,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SavedExecution) Reset() {
@@ -335,6 +337,20 @@ func (x *SavedExecution) GetLogIndex() *LogIndex {
 func (x *SavedExecution) GetLogPages() []*SavedLogPage {
 	if x != nil {
 		return x.LogPages
+	}
+	return nil
+}
+
+func (x *SavedExecution) GetJournalIndex() *JournalIndex {
+	if x != nil {
+		return x.JournalIndex
+	}
+	return nil
+}
+
+func (x *SavedExecution) GetJournalEntries() []*JournalEntry {
+	if x != nil {
+		return x.JournalEntries
 	}
 	return nil
 }
@@ -584,7 +600,7 @@ var File_carillon_storage_v1_undelete_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_undelete_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/undelete.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/records.proto\x1a\"carillon/storage/v1/workflow.proto\"C\n" +
+	"\"carillon/storage/v1/undelete.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/journal.proto\x1a!carillon/storage/v1/records.proto\x1a\"carillon/storage/v1/workflow.proto\"C\n" +
 	"\fUndeleteJobs\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.carillon.storage.v1.SavedJobR\x05items\"\xeb\x02\n" +
 	"\bSavedJob\x12\x16\n" +
@@ -598,7 +614,7 @@ const file_carillon_storage_v1_undelete_proto_rawDesc = "" +
 	"executions\x18\a \x03(\v2#.carillon.storage.v1.SavedExecutionR\n" +
 	"executions\x12=\n" +
 	"\bverdicts\x18\b \x03(\v2!.carillon.storage.v1.SavedVerdictR\bverdicts\x12=\n" +
-	"\bpayloads\x18\t \x03(\v2!.carillon.storage.v1.SavedPayloadR\bpayloads\"\xec\x02\n" +
+	"\bpayloads\x18\t \x03(\v2!.carillon.storage.v1.SavedPayloadR\bpayloads\"\x80\x04\n" +
 	"\x0eSavedExecution\x12<\n" +
 	"\texecution\x18\x01 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\rR\x06bucket\x12!\n" +
@@ -606,7 +622,9 @@ const file_carillon_storage_v1_undelete_proto_rawDesc = "" +
 	"\x03run\x18\x04 \x01(\v2\x18.carillon.storage.v1.RunR\x03run\x129\n" +
 	"\x05steps\x18\x05 \x03(\v2#.carillon.storage.v1.SavedExecutionR\x05steps\x12:\n" +
 	"\tlog_index\x18\x06 \x01(\v2\x1d.carillon.storage.v1.LogIndexR\blogIndex\x12>\n" +
-	"\tlog_pages\x18\a \x03(\v2!.carillon.storage.v1.SavedLogPageR\blogPages\"r\n" +
+	"\tlog_pages\x18\a \x03(\v2!.carillon.storage.v1.SavedLogPageR\blogPages\x12F\n" +
+	"\rjournal_index\x18\b \x01(\v2!.carillon.storage.v1.JournalIndexR\fjournalIndex\x12J\n" +
+	"\x0fjournal_entries\x18\t \x03(\v2!.carillon.storage.v1.JournalEntryR\x0ejournalEntries\"r\n" +
 	"\fSavedLogPage\x12\x18\n" +
 	"\afencing\x18\x01 \x01(\x04R\afencing\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x120\n" +
@@ -659,8 +677,10 @@ var file_carillon_storage_v1_undelete_proto_goTypes = []any{
 	(*Execution)(nil),      // 9: carillon.storage.v1.Execution
 	(*Run)(nil),            // 10: carillon.storage.v1.Run
 	(*LogIndex)(nil),       // 11: carillon.storage.v1.LogIndex
-	(*LogPage)(nil),        // 12: carillon.storage.v1.LogPage
-	(*RangeVerdict)(nil),   // 13: carillon.storage.v1.RangeVerdict
+	(*JournalIndex)(nil),   // 12: carillon.storage.v1.JournalIndex
+	(*JournalEntry)(nil),   // 13: carillon.storage.v1.JournalEntry
+	(*LogPage)(nil),        // 14: carillon.storage.v1.LogPage
+	(*RangeVerdict)(nil),   // 15: carillon.storage.v1.RangeVerdict
 }
 var file_carillon_storage_v1_undelete_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.UndeleteJobs.items:type_name -> carillon.storage.v1.SavedJob
@@ -673,14 +693,16 @@ var file_carillon_storage_v1_undelete_proto_depIdxs = []int32{
 	3,  // 7: carillon.storage.v1.SavedExecution.steps:type_name -> carillon.storage.v1.SavedExecution
 	11, // 8: carillon.storage.v1.SavedExecution.log_index:type_name -> carillon.storage.v1.LogIndex
 	4,  // 9: carillon.storage.v1.SavedExecution.log_pages:type_name -> carillon.storage.v1.SavedLogPage
-	12, // 10: carillon.storage.v1.SavedLogPage.page:type_name -> carillon.storage.v1.LogPage
-	13, // 11: carillon.storage.v1.SavedVerdict.verdict:type_name -> carillon.storage.v1.RangeVerdict
-	0,  // 12: carillon.storage.v1.UndeleteResult.outcome:type_name -> carillon.storage.v1.UndeleteOutcome
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	12, // 10: carillon.storage.v1.SavedExecution.journal_index:type_name -> carillon.storage.v1.JournalIndex
+	13, // 11: carillon.storage.v1.SavedExecution.journal_entries:type_name -> carillon.storage.v1.JournalEntry
+	14, // 12: carillon.storage.v1.SavedLogPage.page:type_name -> carillon.storage.v1.LogPage
+	15, // 13: carillon.storage.v1.SavedVerdict.verdict:type_name -> carillon.storage.v1.RangeVerdict
+	0,  // 14: carillon.storage.v1.UndeleteResult.outcome:type_name -> carillon.storage.v1.UndeleteOutcome
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_undelete_proto_init() }
@@ -688,6 +710,7 @@ func file_carillon_storage_v1_undelete_proto_init() {
 	if File_carillon_storage_v1_undelete_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_journal_proto_init()
 	file_carillon_storage_v1_records_proto_init()
 	file_carillon_storage_v1_workflow_proto_init()
 	type x struct{}

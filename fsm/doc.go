@@ -30,6 +30,12 @@
 // only requests a wake. Wakes run after the entry's commands, or from a timer if the entry is full,
 // and admit the next job or create the executions of the next steps (workflows).
 //
+// # Durable steps
+//
+// JournalWrites and Signal add entries to an execution's journal (durable, journals). A handler that
+// has to wait completes its attempt as a snooze that names the entries. A signal or the end of a child
+// ends that snooze early.
+//
 // # Splits
 //
 // After BeginSplit, each replica divides the shard's rows between two new shards with a [SplitCopy]
@@ -44,8 +50,8 @@
 // "go doc ./fsm/internal/result Effects". Imports run down this list:
 //
 //	reports     demand
-//	commands    admin undelete quarantine bulk deadletters jobs recurring workflows executions
-//	state       tasks events jobstore runs sequences permits usage txn
+//	commands    admin undelete quarantine bulk deadletters durable jobs recurring workflows executions
+//	state       tasks events jobstore journals runs sequences permits usage txn
 //	readers     query split check partition
 //	rules       settings search filters spec series result
 //	format      rows keys jsonscan bound

@@ -21,7 +21,11 @@ func requestedRows(c *storagev1.Command) int {
 	case c.Claim != nil:
 		return len(c.Claim.Picks)
 	case c.Completions != nil:
-		return reportRows(c.Completions.Items)
+		return reportRows(c.Completions.Items) + sum(c.Completions.Items, func(c *storagev1.Completion) int { return len(c.Awaits) })
+	case c.JournalWrites != nil:
+		return sum(c.JournalWrites.Items, func(w *storagev1.JournalWrite) int { return max(len(w.Signals)+len(w.Children), 1) })
+	case c.RequeueDead != nil:
+		return len(c.RequeueDead.ExecutionIds) * max(len(c.RequeueDead.Order.GetForget()), 1)
 	case c.Heartbeats != nil:
 		return reportRows(c.Heartbeats.Items)
 	case c.Advance != nil:
@@ -43,9 +47,16 @@ func requestedRows(c *storagev1.Command) int {
 	case c.Repair != nil:
 		return len(c.Repair.Rows) * (MaxBatch / MaxRepairRows)
 	default:
-		return len(c.RequeueDead.GetExecutionIds()) + len(c.PurgeDead.GetExecutionIds()) + len(c.Expand.GetItems()) +
+		return len(c.PurgeDead.GetExecutionIds()) + len(c.Expand.GetItems()) +
 			len(c.SetPermits.GetItems()) + len(c.AskPermits.GetItems()) + len(c.CountUsage.GetItems())
 	}
+}
+
+func sum[T any](items []T, weigh func(T) int) (n int) {
+	for _, item := range items {
+		n += weigh(item)
+	}
+	return n
 }
 
 // reportRows weighs heartbeats or completions. One with log lines also writes an index and some pages.

@@ -52,6 +52,9 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 	m.events.Attribute("", "", "")
 	m.waker.RunPending(max(work, m.events.Len())) // completions count no work, but each has an event
 	m.followMoves(moves)
+	for m.relatives.RunPending() {
+		m.followMoves(moves)
+	}
 	m.finish(index)
 	return results, m.tx.End()
 }
@@ -114,6 +117,10 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 		return result.EachItem(c.Completions.Items, m.attempts.Complete)
 	case c.Heartbeats != nil:
 		return result.EachItem(c.Heartbeats.Items, m.attempts.Heartbeat)
+	case c.JournalWrites != nil && m.tx.Meta.Level >= JournalLevel:
+		return result.EachItem(c.JournalWrites.Items, m.recorder.Record)
+	case c.Signal != nil && m.tx.Meta.Level >= JournalLevel:
+		return m.signals.Send(c.Signal, c.Actor)
 	case c.UpdateJob != nil:
 		return m.updater.Update(c.UpdateJob)
 	case c.PutJob != nil:

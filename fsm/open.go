@@ -4,10 +4,12 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bulk"
 	"github.com/carillon-scheduler/carillon/fsm/internal/deadletters"
+	"github.com/carillon-scheduler/carillon/fsm/internal/durable"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
@@ -57,6 +59,9 @@ type Machine struct {
 	restorer       *undelete.Restorer
 	runs           *runs.Table
 	waker          *workflows.Waker
+	recorder       *durable.Recorder
+	signals        *durable.Signals
+	relatives      *durable.Relatives
 }
 
 // Open loads a shard's state machine from its rows. A shard without rows is a new one.
@@ -91,14 +96,15 @@ func newMachine(tx *txn.Tx) *Machine {
 	wakes := &txn.Wakes{Tx: tx, Timers: m.timers}
 	members := &sequences.Index{Tx: tx, Wakes: wakes}
 	m.runs = &runs.Table{Tx: tx, Expiry: m.expiry, Wakes: wakes}
-	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings, Runs: m.runs}
+	journal := &journals.Table{Tx: tx, Expiry: m.expiry}
+	m.status = &jobstore.Status{Tx: tx, Timers: m.timers, Settings: m.settings, Runs: m.runs, Journals: journal}
 	m.events = &events.Log{Tx: tx, Monitors: m.monitors}
 	m.tasks = &tasks.Registry{Tx: tx, Expiry: m.expiry}
 	logs := &executions.Logs{Tx: tx, Expiry: m.expiry}
 	onEnded := func(e *storagev1.Execution) { m.scheduler.ExecutionEnded(e) } // the one call to a later part
 	m.executions = &executions.Store{
 		Tx: tx, Timers: m.timers, Expiry: m.expiry, Settings: m.settings, Permits: m.permits, Events: m.events, Tasks: m.tasks,
-		Logs: logs, Sequences: members, Runs: m.runs, OnEnded: onEnded,
+		Logs: logs, Sequences: members, Runs: m.runs, Journals: journal, OnEnded: onEnded,
 	}
 	m.starter = &executions.Starter{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Permits: m.permits, Records: records, Status: m.status, Events: m.events,
@@ -136,6 +142,11 @@ func newMachine(tx *txn.Tx) *Machine {
 		Tx: tx, Settings: m.settings, Records: records, Payloads: payloads, Events: m.events, Tasks: m.tasks,
 		Executions: m.executions, Scheduler: m.scheduler, Updater: m.updater, UniqueKeys: uniqueKeys, Sequences: members,
 	}
+	m.recorder = &durable.Recorder{
+		Tx: tx, Journals: journal, Settings: m.settings, Status: m.status, Executions: m.executions, Attempts: m.attempts, Creator: m.creator,
+	}
+	m.signals = &durable.Signals{Tx: tx, Journals: journal, Status: m.status, Starter: m.starter}
+	m.relatives = &durable.Relatives{Tx: tx, Journals: journal, Executions: m.executions, Starter: m.starter}
 	m.triggers = &jobs.Triggers{Tx: tx, Settings: m.settings, Records: records, Status: m.status, Starter: m.starter}
 	m.remover = &jobs.Remover{
 		Tx: tx, Expiry: m.expiry, Records: records, Payloads: payloads, Status: m.status, Events: m.events,

@@ -16,6 +16,10 @@ func slotsOf(c *storagev1.Command) []uint16 {
 		return each(c.Heartbeats.Items, executionSlot)
 	case c.Completions != nil:
 		return each(c.Completions.Items, executionSlot)
+	case c.JournalWrites != nil:
+		return each(c.JournalWrites.Items, executionSlot)
+	case c.Signal != nil:
+		return []uint16{executionSlot(c.Signal)}
 	case c.RequeueDead != nil:
 		return each(c.RequeueDead.ExecutionIds, slotOfID)
 	case c.PurgeDead != nil:
@@ -51,6 +55,8 @@ func partOf(c *storagev1.Command, keep func(i int) bool) *storagev1.Command {
 		filter(&c.Heartbeats.Items, keep)
 	case c.Completions != nil:
 		filter(&c.Completions.Items, keep)
+	case c.JournalWrites != nil:
+		filter(&c.JournalWrites.Items, keep)
 	case c.RequeueDead != nil:
 		filter(&c.RequeueDead.ExecutionIds, keep)
 	case c.PurgeDead != nil:

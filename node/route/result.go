@@ -45,7 +45,7 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 		to.Refusal, to.Incarnation, to.CreatedMs = encodeRefusal(from.Refusal), from.Incarnation, from.CreatedMS
 		to.FirstMs, to.Duplicate, to.DeadlineMs = from.FirstMS, from.Duplicate, from.DeadlineMS
 		to.CancelRequested, to.State = from.CancelRequested, from.State
-		to.Grants, to.Taken, to.Undeleted, to.Notes = from.Grants, from.Taken, from.Undeleted, from.Notes
+		to.Grants, to.Taken, to.Undeleted, to.Notes, to.Entry = from.Grants, from.Taken, from.Undeleted, from.Notes, from.Entry
 		to.JobId, to.Version, to.Create = from.JobID, from.Version, from.Create
 		to.HasOtherHandler, to.RetryingJobId = from.HasOtherHandler, from.RetryingJobID
 		out.Items[i] = to
@@ -69,6 +69,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
 			JobID: item.JobId, Version: item.Version, Create: item.Create,
 			HasOtherHandler: item.HasOtherHandler, RetryingJobID: item.RetryingJobId, Undeleted: item.Undeleted, Notes: item.Notes,
+			Entry: item.Entry,
 		}
 	}
 	return out

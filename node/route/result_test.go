@@ -56,8 +56,8 @@ func equal(x, y any) bool {
 		return slices.EqualFunc(x, y.([]fsm.Item), func(a, b fsm.Item) bool {
 			same := proto.Equal(a.Grants, b.Grants) && proto.Equal(a.Taken, b.Taken) && proto.Equal(a.Undeleted, b.Undeleted)
 			a.Grants, b.Grants, a.Taken, b.Taken, a.Undeleted, b.Undeleted = nil, nil, nil, nil, nil, nil
-			same = same && proto.Equal(a.Notes, b.Notes)
-			a.Notes, b.Notes = nil, nil
+			same = same && proto.Equal(a.Notes, b.Notes) && proto.Equal(a.Entry, b.Entry)
+			a.Notes, b.Notes, a.Entry, b.Entry = nil, nil, nil, nil
 			return same && reflect.DeepEqual(a, b)
 		})
 	case []*storagev1.Execution:
@@ -89,6 +89,9 @@ func fill(t *testing.T, v reflect.Value) {
 		return
 	case *storagev1.PermitsTaken:
 		v.Set(reflect.ValueOf(&storagev1.PermitsTaken{Shard: 2, Version: 5, Concurrency: 4}))
+		return
+	case *storagev1.JournalEntry:
+		v.Set(reflect.ValueOf(&storagev1.JournalEntry{Name: "charge", Value: []byte("1")}))
 		return
 	case *storagev1.RequeueNotes:
 		v.Set(reflect.ValueOf(&storagev1.RequeueNotes{Notes: []*storagev1.RequeueNote{{Count: 2, Detail: "detail"}}}))

@@ -89,8 +89,10 @@ func (sw *Sweeper) expire(key []byte) {
 		sw.Payloads.SweepBlob(append([]byte{keys.KindBlob}, ref...))
 	case keys.ExpireLog:
 		sw.sweepLog(at, append([]byte{keys.KindAttemptLog}, ref...))
+	case keys.ExpireJournal:
+		sw.Executions.Journals.Sweep(at, keys.JournalAt(ref))
 	case keys.ExpireRun:
-		sw.Runs.Sweep(at, append([]byte{keys.KindRun}, ref...), func(step *storagev1.Execution) { sw.Logs.ExpireAt(step, sw.Tx.Stamp) })
+		sw.Runs.Sweep(at, append([]byte{keys.KindRun}, ref...), func(step *storagev1.Execution) { sw.Executions.ExpireRecords(step, sw.Tx.Stamp) })
 	case keys.ExpireDead:
 		row := append([]byte{keys.KindDead}, ref...)
 		id, ok := keys.ParseExecution(row, keys.KindDead)

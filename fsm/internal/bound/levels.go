@@ -114,3 +114,6 @@ const UndeleteLevel = 4
 
 // TimerPickLevel is the level from which a claim can pick a due timer, and timers that fire by name move the low-water mark.
 const TimerPickLevel = 4
+
+// JournalLevel is the level from which an execution can have a journal of durable steps, signals and children.
+const JournalLevel = 4

@@ -3,6 +3,7 @@ package bound
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 )
 
@@ -172,3 +173,25 @@ const (
 	MaxParallelism     = 1000
 	MaxRunParallelism  = MaxSteps * DefaultParallelism
 )
+
+const (
+	// MaxJournalEntries and MaxJournalBytes limit a journal. One value is limited by MaxResultBytes.
+	MaxJournalEntries   = 2000
+	MaxJournalBytes     = 8 << 20
+	MaxJournalNameBytes = 128
+	// MaxWaitSources limits the signals and children of one wait.
+	MaxWaitSources = 100
+	MaxChildDepth  = 8
+	// MaxParentTagBytes keeps the id of a child within the API's 128 characters.
+	MaxParentTagBytes = 110
+	// MaxForgotten limits the journal entries that a requeue removes.
+	MaxForgotten = 100
+)
+
+// IsJournalName reports whether s can name a journal entry.
+func IsJournalName(s string) bool { return s != "" && len(s) <= MaxJournalNameBytes }
+
+// AreJournalNames is IsJournalName for every element.
+func AreJournalNames(names []string) bool {
+	return !slices.ContainsFunc(names, func(s string) bool { return !IsJournalName(s) })
+}

@@ -153,6 +153,10 @@ func (rn *Runner) stepDeleteTenant(t *storagev1.Task, limit int) {
 			logs := keys.TenantPrefix(keys.KindAttemptLog, tenant)
 			s.DeleteRange(logs, keys.PrefixEnd(logs))
 		}
+		if rn.Tx.Meta.Level >= bound.JournalLevel {
+			journals := keys.TenantJournals(tenant)
+			s.DeleteRange(journals, keys.PrefixEnd(journals))
+		}
 		rn.Runs.RemoveTenant(s, tenant)
 		t.Cursor, t.Finished = nil, true
 		return

@@ -48,6 +48,9 @@ func (dl *Queue) Requeue(c *storagev1.RequeueDead) result.Result {
 	if len(c.ExecutionIds) > 1 && len(c.ExecutionIds)*len(c.Order.GetPayload()) > bound.MaxRequeuedBytes {
 		return result.Result{Refusal: result.Invalid("execution_ids", "has too many entries for a payload of this size; requeue fewer at a time")}
 	}
+	if len(c.ExecutionIds)*len(c.Order.GetForget()) > bound.MaxBatch {
+		return result.Result{Refusal: result.Invalid("execution_ids", "has too many entries for this many names to forget; requeue fewer at a time")}
+	}
 	change := filters.ChangeOf(c.Order)
 	differ := func(rec *storagev1.IdempotencyRecord) []string { return filters.ChangeDifference(change, rec.Order) }
 	// If the request conflicts for any of the ids, change none of them.
@@ -152,6 +155,10 @@ func (dl *Queue) OrderRefusal(o *storagev1.DeadLetterOrder) *result.Refusal {
 		return result.Invalid("payload", "more than %d bytes", bound.MaxPayloadBytes)
 	case len(o.GetContentType()) > bound.MaxNameBytes:
 		return result.Invalid("content_type", "more than %d bytes", bound.MaxNameBytes)
+	case len(o.GetForget()) > 0 && dl.Tx.Meta.Level < bound.JournalLevel:
+		return result.Refuse(result.FailedPrecondition, "forget needs level %d", bound.JournalLevel)
+	case len(o.GetForget()) > bound.MaxForgotten, !bound.AreJournalNames(o.GetForget()):
+		return result.Invalid("forget", "more than %d names, or a malformed one", bound.MaxForgotten)
 	case o.GetPayloadDigest() != 0:
 		return result.Invalid("payload", "a request must not set the digest")
 	}

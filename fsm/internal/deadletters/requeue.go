@@ -47,6 +47,9 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	if q.Executions.Runs.IsLost(e) {
 		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "the run's progress is lost; see 'carillon cluster repair'")}
 	}
+	if r := q.Executions.Journals.ForgetRefusal(e, q.order.GetForget()); r != nil {
+		return result.Item{State: e.State, Refusal: r}
+	}
 	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
@@ -118,6 +121,11 @@ func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job, d definition
 	}
 	if len(o.RepeatSteps) > 0 {
 		note("repeat_steps")
+	}
+	if r.Forgotten = o.Forget; len(o.Forget) > 0 {
+		q.Executions.Journals.Forget(e, o.Forget)
+		q.writtenBytes += len(o.Forget) * (bound.MaxPayloadBytes / bound.MaxBatch) // so that a task's step removes at most MaxBatch
+		note("forget")
 	}
 	if o.HasPayload {
 		r.NewPayload = true

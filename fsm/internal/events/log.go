@@ -178,12 +178,14 @@ func (b *eventBuffer) record(index uint64, meta *storagev1.Meta) *storagev1.Even
 	return &b.rec
 }
 
-// eventReason returns why e became a dead letter or was skipped, or "" for other events.
+// eventReason returns why e became a dead letter, was skipped or was snoozed, or "" for other events.
 // The texts are stored, so changing one needs a new level.
 func eventReason(t storagev1.EventType, e *storagev1.Execution) string {
 	switch {
 	case t == storagev1.EventType_EVENT_TYPE_POISONED:
 		return "poisoned"
+	case t == storagev1.EventType_EVENT_TYPE_SNOOZED && e.Suspension != nil:
+		return "suspended"
 	case t == storagev1.EventType_EVENT_TYPE_DEAD && e.Restored:
 		return "restored"
 	case t == storagev1.EventType_EVENT_TYPE_DEAD:

@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -36,8 +37,8 @@ type Tracker struct {
 	Runs       *runs.Table
 }
 
-// leased returns the execution that is leased under a fencing number; nil when no lease with it is valid.
-func (tr *Tracker) leased(fencing uint64, id *keys.Identity) *storagev1.Execution {
+// Leased returns the execution that is leased under a fencing number; nil when no lease with it is valid.
+func (tr *Tracker) Leased(fencing uint64, id *keys.Identity) *storagev1.Execution {
 	key := keys.Leased(fencing)
 	value, ok := tr.Tx.Get(key)
 	if !ok {
@@ -61,13 +62,15 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	case len(h.Progress) > bound.MaxProgressBytes:
 		return result.Item{Refusal: result.Invalid("progress", "more than %d bytes", bound.MaxProgressBytes)}
 	}
-	e := tr.leased(h.Fencing, &id)
+	e := tr.Leased(h.Fencing, &id)
 	if e == nil {
 		return tr.heartbeatStale(h, &id)
 	}
 	mayRenew := tr.Runs.MayRenew(e) // the heartbeat that delivers a request to stop always does
 	if tr.Status.Superseded(e) || tr.Status.OutlivedJob(e) || tr.Runs.HasStopped(e) {
 		tr.Executions.Cancel(keys.Leased(h.Fencing), e, tr.Runs.StopReason(e))
+	} else if tr.Executions.Journals.IsOrphan(e) {
+		tr.Executions.Cancel(keys.Leased(h.Fencing), e, journals.OrphanReason)
 	}
 	if h.ExtendMs != 0 {
 		e.LeaseLengthMs = h.ExtendMs

@@ -16,7 +16,6 @@ import (
 // reason becomes its error. It returns the new state; an execution that has ended is
 // unchanged.
 func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storagev1.ExecutionState {
-	id := keys.IdentityOf(e)
 	switch key[0] {
 	case keys.KindLeased:
 		if !e.CancelRequested {
@@ -40,7 +39,7 @@ func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storag
 		if t, _ := keys.ParseTimer(key); t.Kind == keys.TimerOneShot {
 			s.DropWaiting(key)
 		} else {
-			s.DropRetrying(key, &id)
+			s.DropRetrying(key, e)
 			s.Timers.Drop(key)
 		}
 	default:

@@ -38,12 +38,15 @@ func (tr *Tracker) Complete(c *storagev1.Completion) result.Item {
 	if !bound.IsDuration(c.RetryAfterMs) {
 		return result.Item{Refusal: result.Invalid("retry_after", "out of range")}
 	}
-	e := tr.leased(c.Fencing, &id)
+	if awaits := tr.awaitsOf(c); len(awaits) > bound.MaxBatch || !bound.AreJournalNames(awaits) {
+		return result.Item{Refusal: result.Invalid("awaits", "more than %d names, or a malformed one", bound.MaxBatch)}
+	}
+	e := tr.Leased(c.Fencing, &id)
 	if e == nil {
 		return tr.completeStale(c, &id)
 	}
 	tr.Logs.addLive(e, c.Logs)
-	digest := completionDigest(c)
+	digest := completionDigest(c, tr.awaitsOf(c))
 	if e.CancelRequested {
 		return tr.completeCancelled(e, c, digest)
 	}
@@ -56,6 +59,8 @@ func (tr *Tracker) Complete(c *storagev1.Completion) result.Item {
 func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, digest uint64) storagev1.ExecutionState {
 	outcome, message := c.Outcome, bound.Clip(c.Error)
 	upgradeDelayMS := tr.trackUpgradeWait(e, c)
+	var suspension *storagev1.Suspension
+	awaits := tr.awaitsOf(c)
 	switch {
 	case refuseResult(c) != nil:
 		outcome, message = storagev1.Outcome_OUTCOME_FAILED, errorResultSize
@@ -64,6 +69,11 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 	case tr.reportsTimeout(e, c):
 		outcome, message = storagev1.Outcome_OUTCOME_TIMED_OUT, timeoutError(e, message)
 		tr.countTimeout(e)
+	case len(awaits) > 0:
+		var err error
+		if suspension, err = tr.Executions.Journals.Suspend(e, awaits, c.AwaitsAll); err != nil {
+			outcome, message = storagev1.Outcome_OUTCOME_FAILED_FINAL, bound.Clip(err.Error())
+		}
 	}
 	at := tr.Record(e, outcome, message, digest)
 	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
@@ -85,6 +95,10 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 		}
 		tr.waitUntil(e, at, tr.Tx.Stamp+upgradeDelayMS, storagev1.EventType_EVENT_TYPE_SNOOZED)
 	case storagev1.Outcome_OUTCOME_SNOOZED:
+		if len(awaits) > 0 {
+			tr.suspend(e, at, suspension)
+			break
+		}
 		// A snooze uses an attempt number but does not count towards max_attempts, and
 		// max_elapsed does not limit it.
 		e.BudgetBase++
@@ -134,7 +148,7 @@ func (tr *Tracker) completeStale(c *storagev1.Completion, id *keys.Identity) res
 		return result.Item{Refusal: result.Refuse(result.Moved, "the lease was not found; the execution must be looked up")}
 	}
 	tr.Logs.addLate(c.Hint, e, c.Fencing, c.Logs)
-	digest := completionDigest(c)
+	digest := completionDigest(c, tr.awaitsOf(c))
 	for _, at := range e.Attempts {
 		if at.Fencing == c.Fencing && confirmsTimeout(at, c) {
 			return result.Item{State: at.State}
@@ -233,7 +247,7 @@ func cancelledItem(outcome storagev1.Outcome) result.Item {
 
 // completionDigest distinguishes a retried completion from a different one with the
 // same token.
-func completionDigest(c *storagev1.Completion) uint64 {
+func completionDigest(c *storagev1.Completion, awaits []string) uint64 {
 	var buf [256]byte
 	b := append(append(buf[:0], "complete\x00"...), byte(c.Outcome))
 	b = binary.BigEndian.AppendUint64(b, uint64(c.UntilMs))
@@ -242,6 +256,12 @@ func completionDigest(c *storagev1.Completion) uint64 {
 	}
 	b = binary.BigEndian.AppendUint64(b, uint64(len(c.Error)))
 	b = append(b, c.Error...)
+	for _, name := range awaits {
+		b = keys.AppendName(b, name)
+	}
+	if len(awaits) > 0 && c.AwaitsAll {
+		b = append(b, 1)
+	}
 	d := xxhash.New()
 	// A digest's Write never fails.
 	_, _ = d.Write(b)

@@ -52,8 +52,9 @@ func (s *Starter) skipMissed(e *storagev1.Execution, nowMS int64) bool {
 // FireRetry admits an execution whose backoff or snooze has ended.
 func (s *Starter) FireRetry(t *txn.DueTimer, d *Matcher) {
 	s.Tx.Work++
-	s.Executions.DropRetrying(t.Key, &t.ID)
-	s.Admit(t.Execution(), d)
+	e := t.Execution()
+	s.Executions.DropRetrying(t.Key, e)
+	s.Admit(e, d)
 }
 
 // RetryNow ends an execution's backoff or snooze. One that is ready or running is
@@ -79,8 +80,7 @@ func (s *Starter) RetryNow(c *storagev1.RetryExecution) result.Result {
 		return result.Result{Refusal: r}
 	}
 	if e.State == storagev1.ExecutionState_EXECUTION_STATE_RETRYING {
-		s.Executions.DropRetrying(c.Hint, &id)
-		s.Admit(e, nil)
+		s.Resume(c.Hint, e)
 	}
 	if !s.Settings.TenantGone(id.Tenant) {
 		result := e.CloneVT()

@@ -19,6 +19,9 @@ func (s *Store) PutDead(e *storagev1.Execution) {
 	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
 	s.Sequences.Fail(e)
 	s.Runs.Stop(e)
+	if !e.Restored { // it has not failed, so its parent waits for the operator to requeue or purge it
+		s.Journals.ReportToParent(e)
+	}
 	s.WriteDead(e)
 	s.Tx.Meta.DeadTotal++
 	s.Report(e, result.Activity{Kind: result.DeadLettered})
@@ -49,13 +52,14 @@ func (s *Store) DropDead(key []byte, e *storagev1.Execution) {
 	e.ExpiresMs = 0
 }
 
-// Purge removes a dead letter permanently, with its logs, its steps and its place in a sequence.
+// Purge removes a dead letter permanently, with its logs, its journal, its steps and its place in a sequence.
 func (s *Store) Purge(key []byte, e *storagev1.Execution) {
 	if rows.HoldsPosition(e) {
 		s.Sequences.Leave(e)
 	}
 	s.DropDead(key, e)
-	s.Logs.ExpireAt(e, s.Tx.Stamp)
+	s.Journals.ReportToParent(e)
+	s.ExpireRecords(e, s.Tx.Stamp)
 	s.Runs.ExpireAt(e, s.Tx.Stamp)
 }
 
@@ -75,11 +79,14 @@ func (s *Store) ReleasePosition(id keys.Identity) {
 func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
 	e.State = state
 	e.FinishedMs = s.Tx.Meta.ClockMs
+	s.Journals.ReportToParent(e)
 	if !rows.IsStep(e) {
 		s.WriteEnded(e, s.HistoryBucket(e))
 		s.Sequences.Leave(e)
 	} else if !s.Runs.PutStep(e) {
-		s.Logs.ExpireAt(e, s.Tx.Stamp)
+		s.ExpireRecords(e, s.Tx.Stamp)
+	} else if state != storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+		s.Journals.Stop(e)
 	}
 	s.Events.Emit(endedEvent(state), e)
 	if e.Tracked {
@@ -87,12 +94,18 @@ func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 	}
 }
 
-// WriteEnded stores a history row as it is, without an event. The logs and steps of e expire with it.
+// WriteEnded stores a history row as it is, without an event. The logs, journal and steps of e expire with it.
 func (s *Store) WriteEnded(e *storagev1.Execution, bucket uint32) {
 	id := keys.IdentityOf(e)
 	s.Tx.Set(keys.Ended(bucket, &id, keys.KindChar(e.Kind)), rows.EncodeNamed(e))
-	s.Logs.ExpireAt(e, keys.BucketEnd(bucket))
+	s.ExpireRecords(e, keys.BucketEnd(bucket))
 	s.Runs.ExpireAt(e, keys.BucketEnd(bucket))
+}
+
+// ExpireRecords schedules the removal of e's logs and journal.
+func (s *Store) ExpireRecords(e *storagev1.Execution, atMS int64) {
+	s.Logs.ExpireAt(e, atMS)
+	s.Journals.ExpireAt(e, atMS)
 }
 
 func endedEvent(state storagev1.ExecutionState) storagev1.EventType {

@@ -53,12 +53,8 @@ func (l *Logs) addLate(key []byte, e *storagev1.Execution, fencing uint64, lines
 	if key[0] == keys.KindEnded {
 		l.ExpireAt(e, keys.BucketEnd(keys.MustEnded(key).Bucket))
 	}
-	switch {
-	case hadLogs:
-	case key[0] == keys.KindReady, key[0] == keys.KindLeased:
-		l.Tx.Put(bytes.Clone(key), e)
-	default:
-		l.Tx.Set(bytes.Clone(key), rows.EncodeNamed(e))
+	if !hadLogs {
+		l.Tx.RewriteExecution(key, e)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -77,7 +78,7 @@ func (s *Starter) waitForOthers(e *storagev1.Execution) bool {
 }
 
 // mayStart reports whether e may be leased. If not, it has stored e as cancelled (a
-// task matches it, its job is deleted, its run has stopped, or a later occurrence or job replaces it), held (paused),
+// task matches it, its job is deleted, its run or parent has stopped, or a later occurrence or job replaces it), held (paused),
 // expired (past its start deadline) or dead (too late to retry). The caller has dropped e's old row.
 // An execution that may start has the retry policy of that attempt.
 func (s *Starter) mayStart(e *storagev1.Execution) bool {
@@ -88,6 +89,10 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case e.Template.GetSequence() != nil && s.Tasks.IsDeleting(e): // the task may have deleted the jobs before it
+		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+		return false
+	case s.Executions.Journals.IsOrphan(e):
+		e.Error = journals.OrphanReason
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case s.Status.Successor(e) != "":

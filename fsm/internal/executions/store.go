@@ -17,6 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -41,6 +42,7 @@ type Store struct {
 	Logs      *Logs
 	Sequences *sequences.Index
 	Runs      *runs.Table
+	Journals  *journals.Table
 
 	// OnEnded is called after a tracked execution has ended. See the package comment.
 	OnEnded func(*storagev1.Execution)
@@ -144,13 +146,22 @@ func (s *Store) PutRetrying(e *storagev1.Execution, atMS int64, event storagev1.
 	s.Timers.Put(atMS, keys.ExecutionTimer(atMS, keys.TimerRetry, &id), rows.EncodeNamed(e), keys.TimerRetry, e.Template.GetQueue())
 	s.Tx.Set(keys.OfExecution(keys.KindRetrying, &id), keys.AppendTime(make([]byte, 0, 8), atMS))
 	s.Tx.Meta.Retrying++
+	if e.Suspension != nil {
+		s.Tx.Meta.Suspended++
+	}
 	s.Events.Emit(event, e)
 }
 
-func (s *Store) DropRetrying(key []byte, id *keys.Identity) {
+// DropRetrying removes the timer at key, which holds e, and ends e's suspension if it has one.
+func (s *Store) DropRetrying(key []byte, e *storagev1.Execution) {
+	id := keys.IdentityOf(e)
 	s.Tx.Delete(key)
-	s.Tx.Delete(keys.OfExecution(keys.KindRetrying, id))
+	s.Tx.Delete(keys.OfExecution(keys.KindRetrying, &id))
 	s.Tx.Meta.Retrying--
+	if e.Suspension != nil {
+		e.Suspension = nil
+		s.Tx.Meta.Suspended--
+	}
 }
 
 func (s *Store) PutLease(e *storagev1.Execution) {

@@ -103,12 +103,12 @@ func MatchesDead(f *storagev1.Filter, e *storagev1.Execution) bool {
 // payload, or nil if it makes none. They distinguish a retry from a different order.
 // The requester is left out, so that anyone can poll the task's progress.
 func ChangeOf(o *storagev1.DeadLetterOrder) *storagev1.DeadLetterOrder {
-	if o.GetQueue() == "" && !o.GetHasPayload() && !o.GetHasContentType() && !o.GetUseCurrentDefinition() && len(o.GetRepeatSteps()) == 0 {
+	if o.GetQueue() == "" && !o.GetHasPayload() && !o.GetHasContentType() && !o.GetUseCurrentDefinition() && len(o.GetRepeatSteps())+len(o.GetForget()) == 0 {
 		return nil
 	}
 	c := &storagev1.DeadLetterOrder{
 		Queue: o.Queue, HasPayload: o.HasPayload, HasContentType: o.HasContentType, ContentType: o.ContentType,
-		PayloadDigest: o.PayloadDigest, UseCurrentDefinition: o.UseCurrentDefinition, RepeatSteps: o.RepeatSteps,
+		PayloadDigest: o.PayloadDigest, UseCurrentDefinition: o.UseCurrentDefinition, RepeatSteps: o.RepeatSteps, Forget: o.Forget,
 	}
 	if o.HasPayload && c.PayloadDigest == 0 {
 		c.PayloadDigest = xxhash.Sum64(o.Payload)
@@ -132,6 +132,9 @@ func ChangeDifference(a, b *storagev1.DeadLetterOrder) (fields []string) {
 	}
 	if !slices.Equal(a.GetRepeatSteps(), b.GetRepeatSteps()) {
 		fields = append(fields, "repeat_steps")
+	}
+	if !slices.Equal(a.GetForget(), b.GetForget()) {
+		fields = append(fields, "forget")
 	}
 	return fields
 }

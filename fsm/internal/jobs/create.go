@@ -72,7 +72,18 @@ func (cr *Creator) Create(c *storagev1.CreateJobs) result.Result {
 // createJob creates a job. The job's row doubles as the idempotency record: while it
 // exists, a retry gets the original receipt. A retry with an idempotency key gets it
 // from the tombstone too.
-func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
+func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item { return cr.createWithParent(c, nil) }
+
+// CreateChild creates a one-shot job that reports its outcome to a journal. That journal detects retries, so the job must be new.
+func (cr *Creator) CreateChild(c *storagev1.CreateJob, parent *storagev1.Parent) *result.Refusal {
+	item := cr.createWithParent(c, parent)
+	if item.Duplicate {
+		return result.Refuse(result.AlreadyExists, "job %q exists but is not in its parent's journal; delete it to start the child again", c.JobId)
+	}
+	return item.Refusal
+}
+
+func (cr *Creator) createWithParent(c *storagev1.CreateJob, parent *storagev1.Parent) result.Item {
 	if r := spec.ValidCreate(c); r != nil {
 		return result.Item{Refusal: r}
 	}
@@ -115,7 +126,7 @@ func (cr *Creator) createJob(c *storagev1.CreateJob) result.Item {
 	j := &cr.job
 	j.Reset()
 	j.Version, j.Incarnation, j.State = 1, cr.Tx.Meta.Incarnation, storagev1.JobState_JOB_STATE_ACTIVE
-	j.CreateHash, j.CreateKey, j.CreatedMs = c.Hash, c.KeyHash, cr.Tx.Meta.ClockMs
+	j.CreateHash, j.CreateKey, j.CreatedMs, j.Parent = c.Hash, c.KeyHash, cr.Tx.Meta.ClockMs, parent
 	spec.DefineJob(j, c, schedule)
 	if cr.Tx.HasJobFeatures() {
 		j.UniqueKey, j.DebounceKey = c.UniqueKey, c.DebounceKey
@@ -156,7 +167,7 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 		e.Reset()
 		e.Tenant, e.JobId, e.Incarnation, e.JobVersion = c.Tenant, c.JobId, j.Incarnation, j.Version
 		e.Kind, e.NominalMs, e.OneShot = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, j.Schedule.AtMs, true
-		e.Template = t
+		e.Template, e.Parent = t, j.Parent
 		e.Late = cr.Tx.IsMissedDespiteDeferral(e.NominalMs)
 		cr.Executions.PutWaiting(e)
 		cr.Sequences.Join(e)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
@@ -21,6 +22,7 @@ type Status struct {
 	Timers   *txn.Timers
 	Settings *settings.Cache
 	Runs     *runs.Table
+	Journals *journals.Table
 
 	stops map[keys.JobRef]rows.Stop
 	// current is the open job, if any.
@@ -180,9 +182,10 @@ func (st *Status) Successor(e *storagev1.Execution) string {
 }
 
 // MustEnd reports whether e must end instead of being retried, because its job was
-// deleted, its workflow run has stopped, or a later occurrence or job replaces it.
+// deleted, its workflow run or its parent has stopped, or a later occurrence or job replaces it.
 func (st *Status) MustEnd(e *storagev1.Execution) bool {
-	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e) || st.Successor(e) != "" || st.Runs.HasStopped(e)
+	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e) || st.Successor(e) != "" || st.Runs.HasStopped(e) ||
+		st.Journals.IsOrphan(e)
 }
 
 // openJob is the job that the current command is modifying. Changes caused by its

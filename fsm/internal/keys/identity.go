@@ -118,13 +118,17 @@ const Slots = 4096
 // Slot implements fsm.Slot. All hashes are xxHash64 with seed 0, over bytes that start with their purpose.
 // Replicas of different versions must agree on them, so they must never change. Golden tests check this.
 func Slot(tenant, jobID string) uint16 {
-	tag := jobID
+	var buf [128]byte
+	b := append(append(append(buf[:0], tenant...), 0), hashedPart(jobID)...)
+	return uint16(xxhash.Sum64(b) % Slots)
+}
+
+// hashedPart returns the text of a job id's first {tag}, or the whole id if it has none.
+func hashedPart(jobID string) string {
 	if i := strings.IndexByte(jobID, '{'); i >= 0 {
 		if j := strings.IndexByte(jobID[i:], '}'); j > 1 {
-			tag = jobID[i+1 : i+j]
+			return jobID[i+1 : i+j]
 		}
 	}
-	var buf [128]byte
-	b := append(append(append(buf[:0], tenant...), 0), tag...)
-	return uint16(xxhash.Sum64(b) % Slots)
+	return jobID
 }

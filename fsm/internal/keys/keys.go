@@ -80,8 +80,11 @@ const (
 	MethodPostponed = 'o'
 )
 
-// ExtendedRecurring is the subkind of the entries in the index of recurring jobs.
-const ExtendedRecurring = 'r'
+// Subkinds of KindExtended: the index of recurring jobs, and journals.
+const (
+	ExtendedRecurring = 'r'
+	ExtendedJournal   = 'j'
+)
 
 // Subkinds of permit rows.
 const (
@@ -103,6 +106,8 @@ const (
 	ExpireAudit   = 'u'
 	ExpireLog     = 'i'
 	ExpireRun     = 'v'
+	// ExpireJournal refers to a JournalRef.
+	ExpireJournal = 'z'
 )
 
 // AppendName appends a name and its terminator.

@@ -204,7 +204,7 @@ func JobIn(key []byte) (job JobRef, ok bool) {
 	switch key[0] {
 	case KindJob, KindBlob, KindHeld, KindRetrying, KindDead, KindStop, KindParked, KindMonitor, KindAttemptLog, KindSequence, KindRun, KindStep:
 	case KindExtended:
-		if k.Byte() != ExtendedRecurring {
+		if what := k.Byte(); what != ExtendedRecurring && what != ExtendedJournal {
 			return JobRef{}, false
 		}
 	case KindPhase:

@@ -79,6 +79,8 @@ func Refuse(r rows.Reader, meta *storagev1.Meta, c *storagev1.Command) (result.R
 		return result.Result{}, false
 	case c.Heartbeats != nil:
 		return refuseReports(len(c.Heartbeats.Items)), true
+	case c.JournalWrites != nil && meta.Level >= bound.JournalLevel:
+		return result.EachItem(c.JournalWrites.Items, func(*storagev1.JournalWrite) result.Item { return result.Item{Refusal: result.LeaseEnded()} }), true
 	case c.Completions != nil:
 		return refuseReports(len(c.Completions.Items)), true
 	default:

@@ -233,7 +233,6 @@ func (r *releaseStep) stopTask(key []byte) {
 
 // releaseExecution releases the unfinished execution e, whose row is at key.
 func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
-	id := keys.IdentityOf(e)
 	switch {
 	case key[0] == keys.KindLeased:
 		r.releaseLease(e)
@@ -251,7 +250,7 @@ func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
 		r.Executions.DropWaiting(key)
 		r.Tx.Meta.FiredTotal++
 	default:
-		r.Executions.DropRetrying(key, &id)
+		r.Executions.DropRetrying(key, e)
 	}
 	r.end(e)
 }

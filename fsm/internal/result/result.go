@@ -109,6 +109,8 @@ type Item struct {
 	Undeleted *storagev1.UndeleteResult
 	// Notes has the warnings about a requeued dead letter.
 	Notes *storagev1.RequeueNotes
+	// Entry is the result of a JournalWrite. It must not be modified.
+	Entry *storagev1.JournalEntry
 }
 
 // Refuse makes a refusal.
@@ -119,6 +121,11 @@ func Refuse(code Code, format string, args ...any) *Refusal {
 // Invalid makes a refusal of a request's field.
 func Invalid(field, format string, args ...any) *Refusal {
 	return &Refusal{Code: InvalidArgument, Field: field, Message: fmt.Sprintf(format, args...)}
+}
+
+// LeaseEnded refuses a JournalWrite whose lease is not valid. No other refusal of a write has its field.
+func LeaseEnded() *Refusal {
+	return &Refusal{Code: FailedPrecondition, Field: "lease_token", Message: "the lease has ended; stop working on this execution"}
 }
 
 // Conflict refuses a request that differs in fields from an earlier one with the same identity.

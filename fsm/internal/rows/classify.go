@@ -40,6 +40,10 @@ func TenantOf(key, value []byte) []byte {
 		keys.KindSequence, keys.KindRun, keys.KindStep:
 	case keys.KindIdempotency:
 		skip = 2
+	case keys.KindExtended:
+		if skip = 2; !keys.IsJournal(key) {
+			return nil
+		}
 	case keys.KindPhase:
 		skip = 1 + 8
 	case keys.KindEnded:
@@ -101,7 +105,7 @@ func MeasureUsage(r Reader, tenants map[string]*storagev1.Usage, keepGoing func(
 	for _, kind := range [...]byte{
 		keys.KindJob, keys.KindBlob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindRetrying, keys.KindDead,
 		keys.KindEnded, keys.KindStop, keys.KindIdempotency, keys.KindParked, keys.KindPhase, keys.KindAttemptLog,
-		keys.KindSequence, keys.KindRun, keys.KindStep,
+		keys.KindSequence, keys.KindRun, keys.KindStep, keys.KindExtended,
 	} {
 		ScanKind(r, kind, func(key, value []byte) bool {
 			if owner := TenantOf(key, value); tenants[string(owner)] != nil {
@@ -159,20 +163,24 @@ type Gauge struct {
 	Value *uint64
 }
 
-func GaugesOf(m *storagev1.Meta) [11]Gauge {
+func GaugesOf(m *storagev1.Meta) [12]Gauge {
 	return [...]Gauge{
 		{"jobs", &m.Jobs}, {"waiting", &m.Waiting}, {"ready", &m.Ready}, {"leased", &m.Leased},
 		{"retrying", &m.Retrying}, {"held", &m.Held}, {"dead", &m.Dead}, {"parked", &m.Parked},
 		{"blocked", &m.Blocked}, {"running", &m.Running}, {"stalled_sequences", &m.StalledSequences},
+		{"suspended", &m.Suspended},
 	}
 }
 
 // GaugesAtLevel returns the gauges that all replicas know at m's level.
 func GaugesAtLevel(m *storagev1.Meta) []Gauge {
-	const beforeWorkflows = 8
+	const beforeWorkflows, beforeJournals = 8, 11
 	gauges := GaugesOf(m)
 	if m.Level < bound.WorkflowLevel {
 		return gauges[:beforeWorkflows]
+	}
+	if m.Level < bound.JournalLevel {
+		return gauges[:beforeJournals]
 	}
 	return gauges[:]
 }
@@ -196,6 +204,9 @@ func GaugeOf(m *storagev1.Meta, key, value []byte) *uint64 {
 	case keys.KindTimer:
 		if keys.TimerKindOf(key) == keys.TimerOneShot {
 			return &m.Waiting
+		}
+		if keys.TimerKindOf(key) == keys.TimerRetry && IsSuspendedRow(value) { // its row in the retry index counts as retrying
+			return &m.Suspended
 		}
 	case keys.KindReady:
 		return &m.Ready

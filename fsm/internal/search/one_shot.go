@@ -88,5 +88,25 @@ func PausedOneShot(name keys.JobRef, j *storagev1.Job) *storagev1.Execution {
 	return &storagev1.Execution{
 		Tenant: name.Tenant, JobId: name.JobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, NominalMs: j.Schedule.AtMs, Template: j.Template,
+		HasJournal: j.HasJournal, Parent: j.Parent,
 	}
+}
+
+// UnleasedOneShot returns the scheduled execution of a one-shot job if that is unfinished and not leased. key is the job's if it was
+// paused before it fired.
+func UnleasedOneShot(r rows.Reader, tenant, jobID string) (e *storagev1.Execution, key []byte) {
+	j := rows.ReadJob(r, tenant, jobID)
+	if j == nil {
+		return nil, nil
+	}
+	if e = PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j); e != nil {
+		return e, keys.Job(tenant, jobID)
+	}
+	f, id := NewFinder(r, 0), keys.OneShotIdentity(tenant, jobID, j)
+	for _, lookup := range [...]func(*keys.Identity) (*storagev1.Execution, []byte){f.Waiting, f.Held, f.Retrying} {
+		if e, key = lookup(&id); e != nil {
+			return e, key
+		}
+	}
+	return f.InStream(&id, j.Queue, j.Priority, j.FairnessKey)
 }

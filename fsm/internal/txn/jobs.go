@@ -1,6 +1,8 @@
 package txn
 
 import (
+	"bytes"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -39,4 +41,13 @@ func (tx *Tx) PutProgress(key []byte, j *storagev1.Job) {
 		return
 	}
 	tx.Put(keys.Phase(j.PhaseMs, key), j)
+}
+
+// RewriteExecution stores e at its current key, after a change that concerns neither its state nor the dispatcher.
+func (tx *Tx) RewriteExecution(key []byte, e *storagev1.Execution) {
+	if key[0] == keys.KindReady || key[0] == keys.KindLeased {
+		tx.Put(bytes.Clone(key), e)
+	} else {
+		tx.Set(bytes.Clone(key), rows.EncodeNamed(e))
+	}
 }

@@ -161,6 +161,7 @@ func (s step) retryItems() {
 		if s.Tx.Meta.Level >= bound.RedefineLevel {
 			s.redefineItem(e)
 		}
+		s.Executions.Journals.Revive(e)
 		s.Events.Emit(storagev1.EventType_EVENT_TYPE_REQUEUED, e)
 		s.admit(keys.ParseStep(e.Discriminator).Item, e)
 	}

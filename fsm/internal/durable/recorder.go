@@ -1,0 +1,162 @@
+// Package durable applies the commands of durable steps: the entries that handlers record (Recorder), signals (Signals), and what the
+// end of an execution means for its parent and its children (Relatives). Its parts belong to one fsm.Machine and are not safe for
+// concurrent use.
+package durable
+
+import (
+	"strconv"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Recorder adds entries to the journals of leased executions.
+type Recorder struct {
+	Tx         *txn.Tx
+	Journals   *journals.Table
+	Settings   *settings.Cache
+	Status     *jobstore.Status
+	Executions *executions.Store
+	Attempts   *executions.Tracker
+	Creator    *jobs.Creator
+}
+
+// valueBytesPerUnit converts the stored values that a log entry returns into Tx.Searched, which limits them to about 2.5 MB.
+const valueBytesPerUnit = 256
+
+// Record adds an entry, or returns the one that has its name.
+func (rc *Recorder) Record(w *storagev1.JournalWrite) result.Item {
+	id, err := rc.Tx.ParseExecutionID(w.ExecutionId)
+	if err != nil {
+		return result.Item{Refusal: result.Invalid("execution_id", "malformed")}
+	}
+	if r := writeRefusal(w); r != nil {
+		return result.Item{Refusal: r}
+	}
+	e := rc.Attempts.Leased(w.Fencing, &id)
+	if e == nil || rc.Settings.TenantGone(id.Tenant) {
+		rc.Tx.Meta.StaleTotal++
+		return result.Item{Refusal: result.LeaseEnded()}
+	}
+	j := rc.Journals.Open(e)
+	if entry := j.Entry(w.Name); entry != nil {
+		return rc.revisit(e, j, entry, w.Kind)
+	}
+	return rc.add(e, j, w)
+}
+
+func (rc *Recorder) add(e *storagev1.Execution, j *journals.Journal, w *storagev1.JournalWrite) result.Item {
+	entry := &storagev1.JournalEntry{Name: w.Name, Kind: w.Kind, State: storagev1.JournalState_JOURNAL_STATE_PENDING, Attempt: e.Attempt}
+	switch w.Kind {
+	case storagev1.JournalKind_JOURNAL_KIND_RUN:
+		entry.State, entry.Value = storagev1.JournalState_JOURNAL_STATE_DONE, w.Value
+	case storagev1.JournalKind_JOURNAL_KIND_CHILD:
+	default:
+		if r := rc.beginWait(j, entry, w); r != nil {
+			return result.Item{Refusal: r}
+		}
+	}
+	if err := j.CheckEntry(entry); err != nil {
+		return result.Item{Refusal: result.Invalid("name", "%v", err)}
+	}
+	if w.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD {
+		if r := rc.startChild(e, j, entry, w.Child); r != nil {
+			return result.Item{Refusal: r}
+		}
+	}
+	j.Add(entry)
+	rc.Tx.Meta.JournalEntriesTotal++
+	rc.saveProgress(e, j)
+	if w.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN {
+		entry.Value = nil // the worker has it
+	}
+	return result.Item{Entry: entry}
+}
+
+// beginWait fills in a new sleep or wait, with its outcome if it has one already.
+func (rc *Recorder) beginWait(j *journals.Journal, entry *storagev1.JournalEntry, w *storagev1.JournalWrite) *result.Refusal {
+	for _, name := range w.Children {
+		if j.Entry(name).GetKind() != storagev1.JournalKind_JOURNAL_KIND_CHILD {
+			return result.Invalid("wait.children", "%q is not a child of this execution", name)
+		}
+	}
+	entry.Signals, entry.Children, entry.DeadlineMs = w.Signals, w.Children, w.UntilMs
+	if w.HasDelay {
+		entry.DeadlineMs = rc.Tx.Stamp + w.DelayMs
+	}
+	j.Resolve(entry)
+	return rc.chargeValue(entry)
+}
+
+// revisit returns a stored entry, after finishing it if it is a sleep or a wait that has ended.
+func (rc *Recorder) revisit(e *storagev1.Execution, j *journals.Journal, entry *storagev1.JournalEntry, kind storagev1.JournalKind) result.Item {
+	if entry.Kind != kind {
+		return result.Item{Refusal: result.Invalid("name", "%q is recorded as a %s, so a %s needs another name", entry.Name, kindName(entry.Kind), kindName(kind))}
+	}
+	hasEnded := rows.IsPendingEntry(entry) && j.Resolve(entry)
+	if r := rc.chargeValue(entry); r != nil {
+		return result.Item{Refusal: r}
+	}
+	if hasEnded {
+		if err := j.CheckBytes(entry.Name, uint64(len(entry.Value))); err != nil {
+			return result.Item{Refusal: result.Invalid("name", "%v", err)}
+		}
+		j.Finish(entry)
+		rc.saveProgress(e, j)
+	}
+	return result.Item{Entry: entry, Duplicate: true}
+}
+
+// chargeValue limits the stored values that one log entry copies and returns. The leader cannot, because commands do not show them.
+func (rc *Recorder) chargeValue(entry *storagev1.JournalEntry) *result.Refusal {
+	cost := len(entry.Value) / valueBytesPerUnit
+	if cost > 0 && rc.Tx.Searched >= bound.MaxFindRows {
+		return result.Refuse(result.Moved, "too many large values were requested at once; send the item again")
+	}
+	rc.Tx.Searched += cost
+	return nil
+}
+
+// saveProgress saves a changed journal, and makes the current attempt the first that counts towards the retry policy.
+func (rc *Recorder) saveProgress(e *storagev1.Execution, j *journals.Journal) {
+	j.Save()
+	if e.HasJournal && e.BudgetBase == e.Attempt-1 && e.BudgetStartedMs == 0 {
+		return
+	}
+	e.HasJournal, e.BudgetBase = true, e.Attempt-1
+	if e.BudgetStartedMs != 0 {
+		e.BudgetStartedMs = rc.Tx.Meta.ClockMs
+	}
+	rc.Executions.PutLease(e)
+}
+
+// startChild creates the job of a new entry, in its parent's slot.
+func (rc *Recorder) startChild(e *storagev1.Execution, j *journals.Journal, entry *storagev1.JournalEntry, c *storagev1.CreateJob) *result.Refusal {
+	parent := &storagev1.Parent{ExecutionId: keys.ExecutionID(e), OneShot: e.OneShot, Name: entry.Name, Depth: e.Parent.GetDepth() + 1}
+	if rows.IsStep(e) {
+		parent.Depth = rc.Status.JobOf(e).GetParent().GetDepth() + 1
+	}
+	if parent.Depth > bound.MaxChildDepth {
+		return result.Invalid("child", "children can be nested at most %d deep", bound.MaxChildDepth)
+	}
+	tag, ok := keys.ChildTag(e.JobId)
+	if !ok || len(tag) > bound.MaxParentTagBytes+len("{}") {
+		return result.Invalid("child", "job %q cannot have children, because their ids begin with its {tag}, or else with its id as a tag; "+
+			"that must have at most %d characters and no '}'", e.JobId, bound.MaxParentTagBytes)
+	}
+	suffix := idhash.Derive("child", parent.ExecutionId, entry.Name, strconv.Itoa(int(j.Generation)))
+	entry.ChildJobId = tag + suffix
+	c = c.CloneVT()
+	c.Tenant, c.JobId, c.Hash, c.KeyHash, c.AutoTag = e.Tenant, entry.ChildJobId, []byte(suffix[:8]), 0, false
+	return rc.Creator.CreateChild(c, parent)
+}

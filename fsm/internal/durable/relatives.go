@@ -1,0 +1,78 @@
+package durable
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Relatives resumes the parents and cancels the children of the executions that an entry has ended.
+type Relatives struct {
+	Tx         *txn.Tx
+	Journals   *journals.Table
+	Executions *executions.Store
+	Starter    *executions.Starter
+}
+
+// RunPending carries out the queued requests, and reports whether there were any, in which case there may be new ones. An execution
+// resumes at most one parent, so only cancellations need the entry's budget.
+func (rl *Relatives) RunPending() bool {
+	requests, ok := rl.Journals.TakeRequests()
+	for _, id := range requests.Resume {
+		rl.resume(id)
+	}
+	for _, key := range requests.Cancel {
+		if j := rl.Journals.At(key); j != nil && j.Cancelling {
+			rl.cancelChildren(j)
+		}
+	}
+	return ok
+}
+
+// resume admits a parent, unless it has continued for another reason and may be waiting for something else.
+func (rl *Relatives) resume(id keys.Identity) {
+	e, key := search.NewFinder(rl.Tx, 0).Retrying(&id)
+	if e.GetSuspension().GetChildren() > 0 && len(rl.Journals.Open(e).Awaited) == 0 {
+		rl.Starter.Resume(key, e)
+	}
+}
+
+// cancelChildren cancels as many children as fit into the entry.
+func (rl *Relatives) cancelChildren(j *journals.Journal) {
+	type child struct {
+		e   *storagev1.Execution
+		key []byte
+	}
+	var children []child
+	parent, _, _ := keys.ParseJournal(j.Key)
+	from := j.CancelFrom
+	j.Cancelling, j.CancelFrom = false, ""
+	rows.ScanJournalFrom(rl.Tx, j.Key, from, func(entry *storagev1.JournalEntry) bool {
+		if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL {
+			return false
+		}
+		if rl.Tx.Work >= bound.MaxBatch {
+			j.Cancelling, j.CancelFrom = true, entry.Name
+			return false
+		}
+		if rl.Tx.Charge(entry.SizeVT()); rows.IsPendingChild(entry) {
+			if e, key := search.UnleasedOneShot(rl.Tx, parent.Tenant, entry.ChildJobId); e.GetParent() != nil {
+				rl.Tx.ChargeBytes(e.SizeVT())
+				children = append(children, child{e, key})
+			}
+		}
+		return true
+	})
+	if j.Save(); j.Cancelling {
+		rl.Journals.DeferCancel(j.Key)
+	}
+	// Leases have no index by identity, so a leased child is cancelled at its worker's next report; see journals.Table.IsOrphan.
+	for _, c := range children {
+		rl.Executions.CancelUnfinished(c.key, c.e, journals.OrphanReason)
+	}
+}

@@ -1,0 +1,50 @@
+package durable
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// writeRefusal checks the fields of a write that need no state.
+func writeRefusal(w *storagev1.JournalWrite) *result.Refusal {
+	sources := slices.Concat(w.Signals, w.Children)
+	switch isWait := w.Kind == storagev1.JournalKind_JOURNAL_KIND_WAIT; {
+	case !bound.IsJournalName(w.Name), !bound.AreJournalNames(sources):
+		return result.Invalid("name", "malformed")
+	case w.Kind < storagev1.JournalKind_JOURNAL_KIND_RUN || w.Kind > storagev1.JournalKind_JOURNAL_KIND_CHILD:
+		return result.Invalid("entry", "is not a kind that a handler can record")
+	case len(w.Value) > bound.MaxResultBytes:
+		return result.Invalid("run.result", "the result of %q has %d bytes; the limit is %d", w.Name, len(w.Value), bound.MaxResultBytes)
+	case w.UntilMs != 0 && !bound.IsInstant(w.UntilMs), !bound.IsDuration(w.DelayMs):
+		return result.Invalid(kindName(w.Kind), "out of range")
+	case w.Kind == storagev1.JournalKind_JOURNAL_KIND_SLEEP && w.UntilMs == 0 && !w.HasDelay:
+		return result.Invalid("sleep", "needs a duration or a time")
+	case isWait != (len(sources) > 0), len(sources) > bound.MaxWaitSources:
+		return result.Invalid("wait", "needs 1 to %d signals and children", bound.MaxWaitSources)
+	case w.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD:
+		return childRefusal(w.Child)
+	}
+	return nil
+}
+
+func childRefusal(c *storagev1.CreateJob) *result.Refusal {
+	switch {
+	case c == nil:
+		return result.Invalid("child", "missing")
+	case series.Recurs(c.Schedule):
+		return result.Invalid("child.schedule", "a child must be a one-shot job")
+	case jobs.IsKeyed(c), c.Template.GetSequence() != nil:
+		return result.Invalid("child", "a child cannot have a unique, debounce or sequence key")
+	}
+	return nil
+}
+
+func kindName(kind storagev1.JournalKind) string {
+	return strings.ToLower(strings.TrimPrefix(kind.String(), "JOURNAL_KIND_"))
+}

@@ -1,0 +1,37 @@
+package executions
+
+import (
+	"cmp"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// maxSuspensionMS is the delay of the timer that holds an execution whose wait has no deadline.
+const maxSuspensionMS = 100 * 365 * bound.DayMS
+
+// awaitsOf returns the journal entries that a completion waits for.
+func (tr *Tracker) awaitsOf(c *storagev1.Completion) []string {
+	if c.Outcome != storagev1.Outcome_OUTCOME_SNOOZED || tr.Tx.Meta.Level < bound.JournalLevel {
+		return nil
+	}
+	return c.Awaits
+}
+
+// suspend ends an attempt whose handler waits. s is nil if the wait is already over. Neither the earlier failures nor the time until the
+// next attempt count towards the retry policy. The caller has dropped the lease.
+func (tr *Tracker) suspend(e *storagev1.Execution, at *storagev1.Attempt, s *storagev1.Suspension) {
+	e.BudgetBase, e.BudgetStartedMs, e.Error = e.Attempt, 0, ""
+	if s == nil || tr.Status.MustEnd(e) {
+		tr.Readmit(e, at, nil)
+		return
+	}
+	e.Suspension, at.State = s, storagev1.ExecutionState_EXECUTION_STATE_RETRYING
+	tr.Executions.PutRetrying(e, cmp.Or(s.DeadlineMs, tr.Tx.Stamp+maxSuspensionMS), storagev1.EventType_EVENT_TYPE_SNOOZED)
+}
+
+// Resume admits a retrying execution before its time. key is that of its timer.
+func (s *Starter) Resume(key []byte, e *storagev1.Execution) {
+	s.Executions.DropRetrying(key, e)
+	s.Admit(e, nil)
+}

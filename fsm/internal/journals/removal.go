@@ -1,0 +1,104 @@
+package journals
+
+import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// Removing an entry counts as searching rowWeight rows, and one more for every bytesPerUnit. That limits a log entry to 1,000 rows
+// or 5 MB.
+const rowWeight, bytesPerUnit = bound.MaxFindRows / bound.MaxBatch, 512
+
+// ExpireAt stops the journal of e, which has ended or been purged, and schedules its removal.
+func (t *Table) ExpireAt(e *storagev1.Execution, atMS int64) {
+	if j := t.Of(e); j != nil {
+		t.stop(j)
+		t.expireAt(j, max(atMS, 1))
+	}
+}
+
+func (t *Table) expireAt(j *Journal, atMS int64) {
+	j.ExpiresMs = atMS
+	j.Save()
+	t.Expiry.Put(atMS, keys.ExpireJournal, keys.JournalRef(j.Key))
+}
+
+// DeferCancel leaves the remaining children of a stopped journal to housekeeping. None of them can start meanwhile.
+func (t *Table) DeferCancel(key []byte) {
+	t.Expiry.Put(t.Tx.Stamp, keys.ExpireJournal, keys.JournalRef(key))
+}
+
+// Sweep continues to cancel the children of the journal at key. If that is done and the journal expires at atMS, it removes a bounded
+// number of entries, and with the last of them the index.
+func (t *Table) Sweep(atMS int64, key []byte) {
+	j := t.At(key)
+	if j == nil {
+		return
+	}
+	if j.Cancelling {
+		t.requests.Cancel = append(t.requests.Cancel, key)
+	}
+	switch {
+	case j.ExpiresMs != atMS:
+	case !j.Cancelling && t.removeEntries(j):
+		t.Tx.Delete(key)
+	default:
+		t.expireAt(j, atMS)
+	}
+}
+
+// removeEntries uses the remaining budget of the log entry, and reports whether the journal is empty.
+func (t *Table) removeEntries(j *Journal) (isEmpty bool) {
+	var page []*storagev1.JournalEntry
+	isEmpty = true
+	rows.ScanJournal(t.Tx, j.Key, func(entry *storagev1.JournalEntry) bool {
+		if isEmpty = len(page) == 0 || t.Tx.Searched < bound.MaxFindRows; isEmpty {
+			t.Tx.Searched += rowWeight + entry.SizeVT()/bytesPerUnit
+			page = append(page, entry)
+		}
+		return isEmpty
+	})
+	for _, entry := range page {
+		j.remove(entry)
+	}
+	return isEmpty
+}
+
+// ForgetRefusal returns why Forget cannot be applied, or nil.
+func (t *Table) ForgetRefusal(e *storagev1.Execution, names []string) *result.Refusal {
+	if len(names) == 0 {
+		return nil
+	}
+	j := t.Open(e)
+	for _, name := range names {
+		switch entry := j.Entry(name); {
+		case rows.IsRun(e):
+			return result.Refuse(result.FailedPrecondition, "a workflow run has no journal; repeat_steps gives a step an empty one")
+		case entry == nil:
+			return result.Refuse(result.FailedPrecondition, "its journal has no entry %q to forget; see 'carillon executions journal'", name)
+		case rows.IsPendingChild(entry):
+			return result.Refuse(result.FailedPrecondition, "its child %q has not ended; wait for job %q, or cancel it", name, entry.ChildJobId)
+		}
+	}
+	return nil
+}
+
+// Forget removes entries from the journal of a dead letter, together with the signals that they received.
+func (t *Table) Forget(e *storagev1.Execution, names []string) {
+	j := t.Open(e)
+	for _, name := range names {
+		entry := j.Entry(name)
+		if entry == nil { // it was named twice
+			continue
+		}
+		j.remove(entry)
+		if signal := j.Signal(entry.ReceivedSignal); signal != nil {
+			j.remove(signal)
+		}
+	}
+	j.Generation++
+	j.Save()
+}

@@ -1,0 +1,147 @@
+// Package journals stores the journals of executions: an index row, followed by one row for each entry. The rows stay in place while
+// the execution moves. Package executions reports to it, and package durable applies the commands. A Table belongs to one fsm.Machine
+// and is not safe for concurrent use.
+//
+// The end of an execution never changes its parent or its children, because the caller may hold copies of their rows. It queues a
+// request, which package durable carries out after the entry's commands.
+package journals
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// OrphanReason is the error of a child that is cancelled because its parent has ended. It is stored, so it must not change.
+const OrphanReason = "its parent has ended"
+
+// Table reads and writes journals. Its methods do nothing for an execution that has neither a journal nor a parent.
+type Table struct {
+	Tx     *txn.Tx
+	Expiry *txn.Expiry
+
+	requests Requests
+}
+
+// Requests is the work that the ends of executions have caused.
+type Requests struct {
+	// Resume has the parents whose awaited children have ended.
+	Resume []keys.Identity
+	// Cancel has the keys of the journals whose children must be cancelled.
+	Cancel [][]byte
+}
+
+// TakeRequests returns the requests since the previous call, and whether there are any.
+func (t *Table) TakeRequests() (r Requests, ok bool) {
+	r, t.requests = t.requests, Requests{}
+	return r, len(r.Resume)+len(r.Cancel) > 0
+}
+
+// At returns the journal whose index is at key, or nil.
+func (t *Table) At(key []byte) *Journal {
+	if index := rows.Get[storagev1.JournalIndex](t.Tx, key); index != nil {
+		return &Journal{JournalIndex: index, Key: key, tx: t.Tx}
+	}
+	return nil
+}
+
+// Of returns e's journal, or nil.
+func (t *Table) Of(e *storagev1.Execution) *Journal {
+	if !e.HasJournal {
+		return nil
+	}
+	return t.At(keys.Journal(e))
+}
+
+// Open returns e's journal, or an empty one. A caller that saves it must store e with HasJournal.
+func (t *Table) Open(e *storagev1.Execution) *Journal {
+	j := t.Of(e)
+	if j == nil {
+		return &Journal{JournalIndex: &storagev1.JournalIndex{}, Key: keys.Journal(e), tx: t.Tx}
+	}
+	return j
+}
+
+// Revive undoes the end of a cancelled execution that is going to run again.
+func (t *Table) Revive(e *storagev1.Execution) {
+	if j := t.Of(e); j != nil && j.Stopped {
+		j.Stopped, j.Cancelling, j.CancelFrom, j.ExpiresMs = false, false, "", 0
+		j.Save()
+	}
+}
+
+// Stop has the children of e cancelled.
+func (t *Table) Stop(e *storagev1.Execution) {
+	if j := t.Of(e); j != nil {
+		t.stop(j)
+		j.Save()
+	}
+}
+
+func (t *Table) stop(j *Journal) {
+	if !j.Stopped && j.PendingChildren > 0 {
+		j.Cancelling, t.requests.Cancel = true, append(t.requests.Cancel, j.Key)
+	}
+	j.Stopped, j.Awaited, j.AwaitsAll = true, nil, false
+}
+
+// IsOrphan reports whether e is a child that must be cancelled because its parent has ended.
+func (t *Table) IsOrphan(e *storagev1.Execution) bool {
+	if e.Parent == nil || e.Parent.Reported {
+		return false
+	}
+	_, key := rows.ParentJournal(e.Parent)
+	j := t.At(key)
+	return j == nil || j.Stopped
+}
+
+// ReportToParent stores the outcome of a child, which has reached a final state. The caller writes e afterwards.
+func (t *Table) ReportToParent(e *storagev1.Execution) {
+	if e.Parent == nil || e.Parent.Reported {
+		return
+	}
+	e.Parent = e.Parent.CloneVT() // it may belong to the job
+	e.Parent.Reported = true
+	parent, key := rows.ParentJournal(e.Parent)
+	j := t.At(key)
+	if j == nil {
+		return
+	}
+	entry := j.Entry(e.Parent.Name)
+	if !rows.IsPendingChild(entry) || entry.ChildJobId != e.JobId {
+		return
+	}
+	j.describeOutcome(entry, e)
+	j.Finish(entry)
+	if i, isAwaited := slices.BinarySearch(j.Awaited, entry.Position); isAwaited {
+		if j.Awaited = slices.Delete(j.Awaited, i, i+1); !j.AwaitsAll || len(j.Awaited) == 0 {
+			j.Awaited, t.requests.Resume = nil, append(t.requests.Resume, parent)
+		}
+	}
+	j.Save()
+}
+
+// describeOutcome copies the outcome of a child into its entry. The texts are stored, so changing one needs a new level.
+func (j *Journal) describeOutcome(entry *storagev1.JournalEntry, child *storagev1.Execution) {
+	entry.State = storagev1.JournalState_JOURNAL_STATE_FAILED
+	switch child.State {
+	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+		if err := j.CheckBytes(entry.Name, uint64(len(child.Result))); err != nil {
+			entry.State, entry.Error = storagev1.JournalState_JOURNAL_STATE_TOO_LARGE, err.Error()
+		} else {
+			entry.State, entry.Value = done, child.Result
+		}
+	case storagev1.ExecutionState_EXECUTION_STATE_CANCELLED:
+		entry.State, entry.Error = storagev1.JournalState_JOURNAL_STATE_CANCELLED, cmp.Or(child.Error, "cancelled")
+	case storagev1.ExecutionState_EXECUTION_STATE_EXPIRED:
+		entry.Error = "it did not start before its start deadline"
+	case storagev1.ExecutionState_EXECUTION_STATE_SKIPPED:
+		entry.Error = "it was skipped"
+	default:
+		entry.Error = child.Error
+	}
+}

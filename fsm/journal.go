@@ -1,0 +1,33 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	// JournalLevel is the level from which an execution can have a journal of durable steps, signals and children.
+	JournalLevel = bound.JournalLevel
+	// MaxJournalNameBytes limits the name of a journal entry.
+	MaxJournalNameBytes = bound.MaxJournalNameBytes
+	// MaxWaitSources limits the signals and children of one wait.
+	MaxWaitSources = bound.MaxWaitSources
+)
+
+// ReadJournal returns the entries of e's journal in the order in which they were added.
+func ReadJournal(r Reader, e *storagev1.Execution) (entries []*storagev1.JournalEntry) {
+	if !e.HasJournal {
+		return nil
+	}
+	rows.ScanJournal(r, keys.Journal(e), func(entry *storagev1.JournalEntry) bool {
+		entries = append(entries, entry)
+		return true
+	})
+	slices.SortFunc(entries, func(a, b *storagev1.JournalEntry) int { return cmp.Compare(a.Position, b.Position) })
+	return entries
+}

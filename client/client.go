@@ -55,6 +55,7 @@ type Client struct {
 	workers    carillonv1connect.WorkerServiceClient
 	exchanges  carillonv1connect.ExchangeServiceClient
 	steps      carillonv1connect.StepServiceClient
+	journals   carillonv1connect.JournalServiceClient
 	executions carillonv1connect.ExecutionServiceClient
 	queues     carillonv1connect.QueueServiceClient
 	scaling    carillonv1connect.ScalingServiceClient
@@ -201,6 +202,7 @@ func (c *Client) connect(doer connect.HTTPClient) {
 	c.workers = carillonv1connect.NewWorkerServiceClient(doer, base, opts)
 	c.exchanges = carillonv1connect.NewExchangeServiceClient(doer, base, opts)
 	c.steps = carillonv1connect.NewStepServiceClient(doer, base, opts)
+	c.journals = carillonv1connect.NewJournalServiceClient(doer, base, opts)
 	c.executions = carillonv1connect.NewExecutionServiceClient(doer, base, opts)
 	c.queues = carillonv1connect.NewQueueServiceClient(doer, base, opts)
 	c.scaling = carillonv1connect.NewScalingServiceClient(doer, base, opts)

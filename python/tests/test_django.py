@@ -252,6 +252,24 @@ def test_once_works_with_the_immediate_backend(project):
         tasks.count_down.call(0)
 
 
+def test_the_immediate_backend_runs_durable_steps_without_waiting(project):
+    with override_settings(TASKS={"default": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"}}):
+        assert tasks.approve.enqueue().return_value is None
+    assert len(project.database.query("SELECT name FROM effects")) == 2
+
+
+def test_a_suspended_task_is_ready_and_has_not_failed(project, app):
+    project.work("--concurrency=1")
+    result = project.enqueue(tasks.approve)
+    eventually(app.client.handle(result.id).suspension)
+    assert tasks.approve.get_result(result.id).status == "READY"
+    app.client.handle(result.id).signal("approved", "yes")
+    assert finished(result).return_value == "yes" and not result.errors
+    assert len(project.database.query("SELECT name FROM effects")) == 2
+    assert project.run(tasks.delegate).return_value == [1, [], {}]
+    assert f"signal {result.id} READY" in project.log() and "FAILED" not in project.log() and "Suspended" not in project.log()
+
+
 def test_the_app_of_the_backend_declares_schedules_on_a_test_server(project, carillon_server):
     carillon_server.connect(app := default_task_backend.app)
     assert app.sync_schedules("shop", {"report": (carillon.django.job(tasks.echo, [1]), {"cron": "0 6 * * *"})}, version=1)

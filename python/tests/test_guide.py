@@ -7,7 +7,7 @@ from support import HANG, write_guide
 
 def test_the_examples_run(python, tmp_path):
     write_guide(tmp_path)
-    assert {path.stem for path in tmp_path.glob("*.py")} == {"tasks", "produce", "serve", "billing", "export", "test_tasks"}
+    assert {path.stem for path in tmp_path.glob("*.py")} == {"tasks", "produce", "serve", "billing", "orders", "export", "test_tasks"}
 
     def output_of(*args):
         process = python(*args, stdout=subprocess.PIPE)
@@ -25,6 +25,9 @@ def test_the_examples_run(python, tmp_path):
     assert "export took" in worker.communicate(timeout=HANG)[0]
     worker = python("-m", "carillon", "worker", "billing:app")
     assert output_of("billing.py") == "charged 2 accounts\nlist_accounts succeeded\ncharge succeeded\nreport succeeded\n"
+    worker.terminate()
+    worker = python("-m", "carillon", "worker", "orders:app")
+    assert output_of("orders.py") == "label for 42\n"
     worker.terminate()
     assert output_of("serve.py") == "ada@example.com\n"
     assert "1 passed" in output_of("-m", "pytest", "-p", "carillon.testing", "test_tasks.py")

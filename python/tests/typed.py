@@ -34,3 +34,15 @@ async def use() -> None:
     assert_type(carillon.current().item, int | None)
     send.step(after=add)  # type: ignore[arg-type]
     send.step(when="never")  # type: ignore[arg-type]
+
+
+async def use_durable_steps(job: carillon.Execution) -> None:
+    assert_type(job.run("a", lambda: add(1, 2)), int)
+    assert_type(await job.run_async("b", send, to="ada"), list[str])
+    assert_type(job.wait("c", 60, payload_type=int), int | None)
+    child = job.start("d", add.job(1, 2))
+    assert_type(child.result(), int)
+    assert_type(await job.gather_async([child]), list[int | carillon.JobFailed])
+    assert_type(job.first("e", [child]), carillon.Child[int] | None)
+    job.run("f", add, 1, "two")  # type: ignore[arg-type]
+    job.start("g", add)  # type: ignore[arg-type]

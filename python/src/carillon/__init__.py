@@ -13,6 +13,9 @@ keep working after a fork.
 """
 
 from . import outbox
+from ._durable import Child, Signal
+from ._journal import Suspended
+from ._journal_views import JournalEntry, Suspension
 from .app import App, Job, Task
 from .client import AsyncClient, Client, JobHandle
 from .errors import BatchError, CarillonError, JobFailed, ResultTruncated, ResultUnavailable, WorkerStuck
@@ -28,12 +31,14 @@ __all__ = [
     "AsyncClient",
     "BatchError",
     "CarillonError",
+    "Child",
     "Client",
     "Execution",
     "Interrupted",
     "Job",
     "JobFailed",
     "JobHandle",
+    "JournalEntry",
     "NonRetryable",
     "Options",
     "Recurrence",
@@ -41,12 +46,15 @@ __all__ = [
     "ResultUnavailable",
     "Retry",
     "RetryAfter",
+    "Signal",
     "Snooze",
     "Step",
     "StepExecution",
     "StepItem",
     "StepOptions",
     "StepStatus",
+    "Suspended",
+    "Suspension",
     "Task",
     "Worker",
     "WorkerStuck",

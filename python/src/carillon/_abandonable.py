@@ -18,8 +18,9 @@ class Abandonable:
         self._task: asyncio.Future[None] | None = None
         self._is_abandoned = False
 
-    def start(self) -> None:
+    def start(self) -> asyncio.Future[None]:
         self._task = asyncio.ensure_future(self)
+        return self._task
 
     def cancel(self) -> None:
         """Has no effect before the coroutine has begun, because that would skip its exception handlers."""

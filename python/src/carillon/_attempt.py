@@ -7,19 +7,22 @@ import base64
 import contextlib
 import contextvars
 import ctypes
+import functools
 import inspect
 import logging
 import sys
 import threading
 import traceback
 import types
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
 from . import _django_connections, _middleware, _values, _waiting
 from ._abandonable import Abandonable
+from ._journal import Failure, Suspended
+from ._journal_store import Batcher, ServerStore
 from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, to_base64, truncate_result, unavailable_result
 from .app import App
 from .execution import Execution, Interrupted, NonRetryable, Reason, RetryAfter, Snooze, running
@@ -28,6 +31,8 @@ log = logging.getLogger("carillon.worker")
 
 _FORCE_DELAY = 1.0
 """The seconds that a thread has to react to its timeout before Interrupted is raised in it."""
+
+_JOURNAL_ERRORS = {Failure.INTERRUPTED: Interrupted, Failure.RETRYABLE: RuntimeError, Failure.PERMANENT: NonRetryable}
 
 active: contextvars.ContextVar[Attempt] = contextvars.ContextVar("carillon.attempt")
 
@@ -49,6 +54,10 @@ class Host:
     finish: Callable[[int, Message], None]
     """Is called once for each attempt, with its number and the outcome of a CompleteItem."""
 
+    @functools.cached_property
+    def batcher(self) -> Batcher:
+        return Batcher(lambda method, request: self.app.client.aio.call(method, request, idempotent=True))
+
 
 class Attempt:
     """interrupt, abandon and stack are called on the event loop."""
@@ -58,6 +67,9 @@ class Attempt:
         self.execution._list_items = lambda request: host.app.client.aio.call(
             "StepService/ListItems", {"id": lease["executionId"], "leaseToken": lease["leaseToken"], **request}, idempotent=True
         )
+        self._journal = self.execution._journal
+        self._journal.store = ServerStore(host.batcher, lease, self.execution.cancelled)
+        self._journal.report_lost_lease = lambda: host.send(("lost", number))
         self.thread_calls: set[Future[Any]] = set()
         """The unfinished calls that an async task has passed to threads."""
         self.logged_error: BaseException | None = None
@@ -65,6 +77,7 @@ class Attempt:
         self.has_returned = self.is_stuck = False
         self.host = host
         self._number = number
+        self._journal_error: BaseException | None = None
         self._kind = self.execution.kind
         self._task = host.app.tasks.get(self._kind)
         self._payload = lease.get("payload", "")
@@ -92,6 +105,7 @@ class Attempt:
         if not self.execution.cancelled.is_set():
             self.execution.reason = reason
             self.execution.cancelled.set()
+            self._journal.stop_functions(Abandonable.cancel)
             if self._coroutine:
                 self._coroutine.cancel()
         if reason == "timeout" and not self._coroutine:
@@ -99,17 +113,33 @@ class Attempt:
 
     def abandon(self) -> None:
         """Keeps a stuck task from delaying the end of the event loop."""
+        self._journal.stop_functions(Abandonable.abandon)
         if self._coroutine:
             self._coroutine.abandon()
 
     def stack(self) -> str:
         """Describes where the task is."""
         if self._coroutine:
-            frames = self._coroutine.frames()
+            frames = [frame for part in (self._coroutine, *self._journal.functions) for frame in part.frames()]
         else:
             frame = sys._current_frames().get(self._thread or 0)
             frames = list(traceback.walk_stack(frame))[::-1] if frame else []
         return "Stack (most recent call last):\n" + "".join(traceback.StackSummary.extract(frames[-50:]).format()) if frames else ""
+
+    def imposed_ending(self, raised: BaseException | None = None) -> BaseException | None:
+        """Returns the exception with which a durable call has ended the attempt, whatever the task has returned or raised since."""
+        if not self._journal.failure:
+            return Suspended() if self._journal.suspensions else None
+        if not self._journal_error or str(self._journal_error) != self._journal.error:
+            self._journal_error = _JOURNAL_ERRORS[self._journal.failure](self._journal.error)
+            self._journal_error.__cause__ = raised
+        return self._journal_error
+
+    def _leave_task(self, kind: object, raised: BaseException | None, trace: object) -> bool:
+        """Shows middleware a failed durable call as an exception, and a suspension as a normal return."""
+        if (ending := self.imposed_ending(raised)) and not isinstance(ending, Suspended):
+            raise ending
+        return ending is not None
 
     @contextlib.contextmanager
     def _waiting_for_result(self) -> Iterator[None]:
@@ -138,13 +168,15 @@ class Attempt:
             with contextlib.ExitStack() as stack:
                 for middleware in self.host.app.middleware:
                     _middleware.enter(stack, middleware(self.execution), self.host.loop)
+                stack.push(self._leave_task)
                 try:
                     self._set_thread(self._thread)
                     result = self._call()
                     if inspect.iscoroutine(result):  # an async function behind a plain decorator
-                        result = asyncio.run(result)
+                        result = asyncio.run(self.await_task(result))
                 finally:
                     self._set_thread(None)
+                    self._journal.close()
             outcome = self._success(result)
         except BaseException as error:  # Even sys.exit() must fail only this attempt.
             outcome = self._failure(error)
@@ -156,7 +188,8 @@ class Attempt:
             async with contextlib.AsyncExitStack() as stack:
                 for middleware in self.host.app.middleware:
                     await _middleware.enter_async(stack, middleware(self.execution))
-                result = await self._call()
+                stack.push(self._leave_task)
+                result = await self.await_task(self._call())
             outcome = self._success(result)
         except BaseException as error:
             outcome = self._failure(error)
@@ -164,9 +197,17 @@ class Attempt:
             await asyncio.sleep(0.05)
         self._finish(outcome)
 
+    async def await_task(self, coroutine: Awaitable[Any]) -> Any:
+        """Awaits an async task, and then the durable calls that it has left in progress."""
+        try:
+            return await coroutine
+        finally:
+            if sys.exc_info()[0] is not GeneratorExit:  # An abandoned task cannot wait.
+                await self._journal.close_async()
+
     def _finish(self, outcome: Message) -> None:
         self.has_returned = True
-        self.logged_error = None  # Its traceback would keep the task's variables alive.
+        self.logged_error = self._journal_error = None  # Its traceback would keep the task's variables alive.
         self.host.finish(self._number, outcome)
 
     def _call(self) -> Any:
@@ -188,6 +229,8 @@ class Attempt:
         return self._task.function(**arguments)
 
     def _success(self, result: object) -> Message:
+        if ending := self.imposed_ending():
+            return self._failure(ending)
         if self._task and isinstance(result, types.GeneratorType | types.AsyncGeneratorType):
             function = inspect.unwrap(self._task.function)
             if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -202,6 +245,11 @@ class Attempt:
         return {"succeeded": {"result": to_base64(truncate_result(data))}}
 
     def _failure(self, error: BaseException) -> Message:
+        error = self.imposed_ending(error) or error
+        if isinstance(error, Suspended) and self._journal.suspensions:
+            return {"snoozed": self._journal.snoozed()}
+        if self._journal.failure is Failure.INTERRUPTED:  # The lease process may not have confirmed a lost lease yet.
+            self.execution.reason = self.execution.reason or "lease_lost"
         if isinstance(error, Snooze):
             return {"snoozed": error._message}
         if isinstance(error, Interrupted | asyncio.CancelledError) and self.execution.reason:

@@ -57,6 +57,11 @@ def run(call: Coroutine[Any, Any, T]) -> T:
 
 async def run_async(call: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine on the loop, from any loop."""
-    if asyncio.get_running_loop() is (loop := _loop()):
+    if asyncio.get_running_loop() is _loop():
         return await call
-    return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, loop))
+    return await start(call)
+
+
+def start(call: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+    """Starts a coroutine on the loop, and returns a future of the caller's loop."""
+    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(call, _loop()))

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from . import _hints, _round_trip, _values
 from ._databases.base import AsyncAdapter
+from ._durable import Call, enclosing_run
 from ._wire import MAX_RESULT, Duration, seconds
 from .execution import Execution, NonRetryable, running
 
@@ -55,14 +56,14 @@ _DIALECTS = {
 
 @dataclass
 class _History:
-    """The calls without a key that have succeeded in one attempt. One for each database is legitimate."""
+    """The calls without a key that have succeeded in one attempt or durable step. One for each database is legitimate."""
 
     written: list[AsyncAdapter] = field(default_factory=list)
     replayed: list[Sequence[Any]] = field(default_factory=list)
     """Each record's fencing number, creation time and location."""
 
 
-_histories: weakref.WeakKeyDictionary[Execution, _History] = weakref.WeakKeyDictionary()
+_histories: weakref.WeakKeyDictionary[Execution | Call, _History] = weakref.WeakKeyDictionary()
 
 
 class Once:
@@ -77,8 +78,11 @@ class Once:
             raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
         self._adapter = adapter
         self._hint = _hints.hints_of(function).get("return", Any)
-        self._marker = self._execution.id if key is None else f"key/{key}"
-        self._history = _histories.setdefault(self._execution, _History()) if key is None else _History()
+        step = enclosing_run(execution._journal)
+        self._history = _histories.setdefault(step or execution, _History()) if key is None else _History()
+        if step and key is None:
+            key = step.key()
+        self._marker = execution.id if key is None else f"key/{key}"
         self._strict = adapter._strict_once if strict is None else strict
         self._fatal: NonRetryable | None = None
 

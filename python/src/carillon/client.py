@@ -9,13 +9,14 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from . import _background, _waiting
+from . import _background, _values, _waiting
 from ._connection import Connection
 from ._creates import create_many, create_request, request_revision
+from ._journal_views import JournalEntry, Suspension
 from ._results import result_of, state_of
 from ._schedule_sets import ScheduleSync
 from ._settings import ClientOptions, Settings
-from ._wire import Duration, Message, duration, new_key, seconds
+from ._wire import Duration, Message, duration, new_key, seconds, to_base64
 from .errors import BatchError, CarillonError, JobFailed
 from .options import Recurrence, recurring_spec, revision_needed
 from .runs import WorkflowRun
@@ -112,6 +113,20 @@ class AsyncClient:
         """Returns the workflow run with this execution id. The id of one of its steps, such as current().id, works too."""
         return WorkflowRun(self, execution_id)
 
+    async def signal_execution(self, execution_id: str, name: str, payload: object = None) -> None:
+        """Is like JobHandle.signal for any execution, such as a run of a recurring job or a workflow's step."""
+        await self.call("JournalService/SignalExecution", {"id": execution_id, **_signal(name, payload)}, idempotent=True)
+
+    async def journal(self, execution_id: str) -> list[JournalEntry]:
+        """Returns an execution's durable steps and signals, in the order in which they were added."""
+        request, entries = {"id": execution_id, "pageSize": 1000}, list[JournalEntry]()
+        while True:
+            page = await self.call("JournalService/GetJournal", request, idempotent=True)
+            entries += map(JournalEntry, page.get("entries", []))
+            if not page.get("nextPageToken"):
+                return entries
+            request["pageToken"] = page["nextPageToken"]
+
     async def queue_demand(self, queue: str) -> int:
         """Counts a queue's executions that are running or could start now, given its pauses and limits. Scale workers by it."""
         return int((await self.call("ScalingService/GetQueueDemand", {"name": queue}, idempotent=True))["demand"])
@@ -171,6 +186,12 @@ class Client:
     def workflow_run(self, execution_id: str) -> WorkflowRun:
         return self.aio.workflow_run(execution_id)
 
+    def signal_execution(self, execution_id: str, name: str, payload: object = None) -> None:
+        _background.run(self.aio.signal_execution(execution_id, name, payload))
+
+    def journal(self, execution_id: str) -> list[JournalEntry]:
+        return _background.run(self.aio.journal(execution_id))
+
     def queue_demand(self, queue: str) -> int:
         return _background.run(self.aio.queue_demand(queue))
 
@@ -207,7 +228,7 @@ class JobHandle(Generic[R_co]):
     def state(self) -> str:
         """Returns "waiting", "ready", "leased" (at a worker), "retrying", "succeeded", "dead", "cancelled", "expired" or "skipped".
 
-        A job in a sequence can also be "blocked", and a workflow "running". Neither state is final.
+        A job in a sequence can also be "blocked", and a workflow "running". Neither state is final. A suspended job is "retrying".
         """
         return _background.run(self.state_async())
 
@@ -229,6 +250,44 @@ class JobHandle(Generic[R_co]):
         if not (execution := await self._execution()):
             raise CarillonError("failed_precondition", f"job {self.id} has no run yet, because it is paused")
         return self._client.workflow_run(execution["id"])
+
+    def signal(self, name: str, payload: object = None) -> None:
+        """Sends a signal to a one-shot job, even before it waits. Repeating it succeeds, but another payload raises CarillonError."""
+        _background.run(self.signal_async(name, payload))
+
+    async def signal_async(self, name: str, payload: object = None) -> None:
+        await self._client.call(
+            "JournalService/SignalJob", {"id": self.id, "tenant": self.tenant, **_signal(name, payload)}, idempotent=True
+        )
+
+    def suspension(self) -> Suspension | None:
+        """Returns what the job waits for, if a durable step has suspended it."""
+        return _background.run(self.suspension_async())
+
+    async def suspension_async(self) -> Suspension | None:
+        return Suspension(found) if (found := (await self._execution()).get("suspension")) else None
+
+    def journal(self) -> list[JournalEntry]:
+        """Returns the job's durable steps and signals."""
+        return _background.run(self.journal_async())
+
+    async def journal_async(self) -> list[JournalEntry]:
+        return await self._client.journal(execution["id"]) if (execution := await self._execution()) else []
+
+    def requeue(self, *, forget: str | Sequence[str] = ()) -> None:
+        """Retries a dead letter, or raises CarillonError. It keeps its journal, except for the durable steps in forget."""
+        _background.run(self.requeue_async(forget=forget))
+
+    async def requeue_async(self, *, forget: str | Sequence[str] = ()) -> None:
+        if execution := await self._execution():
+            fields, revision = (
+                ({"forget": [forget] if isinstance(forget, str) else list(forget)}, (4, "forget")) if forget else ({}, (1, ""))
+            )
+            method, request = "ExecutionService/RequeueDeadLetters", {"executionIds": [execution["id"]], "requestId": new_key(), **fields}
+            response = await self._client._run(lambda connection: connection.call(method, request, revision=revision))
+            if int(response["task"].get("doneCount", 0)):
+                return
+        raise CarillonError("failed_precondition", f"job {self.id} is not a dead letter")
 
     def cancel(self) -> None:
         """Cancels the job, unless it has ended. If it is running, its worker is asked to stop it."""
@@ -283,3 +342,7 @@ class JobHandle(Generic[R_co]):
             raise JobFailed(self.id, state, execution.get("error", ""))
         result: R_co = result_of(execution, self._result_type, f"job {self.id}")
         return result
+
+
+def _signal(name: str, payload: object) -> Message:
+    return {"name": name, "payload": "" if payload is None else to_base64(_values.encode(payload, f"the payload of signal {name}"))}

@@ -1,20 +1,29 @@
-"""What a running task can know about its execution, and the exceptions by which it chooses an outcome."""
+"""What a running task can know about its execution, its durable steps, and the exceptions by which it chooses an outcome."""
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import contextvars
+import functools
 import logging
 import re
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from datetime import datetime
-from typing import Any, Literal
+from typing import Any, Literal, ParamSpec, TypeVar, cast, overload
 
 from . import _background, _values
+from ._databases.bridge import run_inline
+from ._durable import AsyncCall, Call, Child, Signal, Startable, enclosing_run
 from ._granted import step_name, task_name
+from ._journal import Journal
 from ._wire import ITEM_HEADER, Duration, Message, duration, parse_timestamp, seconds, timestamp, to_base64
+from .errors import JobFailed
 from .runs import StepItem
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
 
 Reason = Literal["cancelled", "timeout", "lease_lost", "shutdown"]
 
@@ -50,7 +59,11 @@ class Interrupted(BaseException):
 
 
 class Execution:
-    """One attempt at a job. Get it with current()."""
+    """One attempt at a job. Get it with current().
+
+    run, sleep, wait, wait_any, start and first are durable steps, whose outcomes are stored by name in the execution's journal. Every
+    attempt runs the task from the top, and a step that has finished returns its outcome at once. A suspended task holds no worker.
+    """
 
     def __init__(self, lease: Message, send_checkpoint: Callable[[str], None] = lambda data: None) -> None:
         self.id: str = lease["executionId"]
@@ -89,6 +102,7 @@ class Execution:
         self._checkpoint: str = lease.get("progress", "")
         self._send_checkpoint = send_checkpoint
         self._list_items: Callable[[Message], Awaitable[Message]] | None = None
+        self._journal = Journal(self.id, self.cancelled, Interrupted)
 
     @property
     def checkpoint(self) -> Any:
@@ -127,6 +141,82 @@ class Execution:
         """Raises Interrupted if the task should stop. A task that returns normally has succeeded, even after it was asked to stop."""
         if self.cancelled.is_set():
             raise Interrupted(self.reason)
+
+    def run(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        """Calls function unless its result is stored, and returns the stored JSON as the function's return annotation declares.
+
+        An exception stores nothing, and a crash before the result is stored repeats the function. It cannot make durable calls.
+        """
+        with self._as_current():
+            return cast(_R, run_inline(Call(self._journal).run(name, functools.partial(function, *args, **kwargs))))
+
+    async def run_async(self, name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        return cast(_R, await AsyncCall(self._journal).run(name, functools.partial(function, *args, **kwargs)))
+
+    def durable_key(self) -> str:
+        """In a function of run, returns an idempotency key that is the same in every attempt. once uses it by default."""
+        if not (call := enclosing_run(self._journal)):
+            raise RuntimeError("durable_key works only in a function that run has called")
+        return call.key()
+
+    def sleep(self, name: str, until: Duration | datetime) -> None:
+        """Suspends the task for a duration, which counts from the first call, or until a time."""
+        run_inline(Call(self._journal).sleep(name, until))
+
+    async def sleep_async(self, name: str, until: Duration | datetime) -> None:
+        await AsyncCall(self._journal).sleep(name, until)
+
+    @overload
+    def wait(self, signal: str, timeout: Duration | None = None) -> Any: ...
+    @overload
+    def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
+    def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
+        """Suspends the task until it has the signal. Returns the payload, True if that is absent or null, or None at the timeout."""
+        return run_inline(Call(self._journal).wait(signal, timeout, payload_type))
+
+    @overload
+    async def wait_async(self, signal: str, timeout: Duration | None = None) -> Any: ...
+    @overload
+    async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
+    async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
+        return await AsyncCall(self._journal).wait(signal, timeout, payload_type)
+
+    def wait_any(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
+        """Suspends the task until it has one of up to 100 signals. Returns the first, or None at the timeout."""
+        return run_inline(Call(self._journal).wait_any(name, signals, timeout))
+
+    async def wait_any_async(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
+        return await AsyncCall(self._journal).wait_any(name, signals, timeout)
+
+    def start(self, name: str, job: Startable[_R]) -> Child[_R]:
+        """Creates a child from task.job(...) or a workflow. It is cancelled if this job ends first, other than as a dead letter."""
+        return run_inline(Call(self._journal).start(name, job))
+
+    async def start_async(self, name: str, job: Startable[_R]) -> Child[_R]:
+        return await AsyncCall(self._journal).start(name, job)
+
+    def gather(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
+        """Suspends the task until all the children have ended. Returns a result or a JobFailed for each, in order."""
+        return run_inline(Call(self._journal).gather(children))
+
+    async def gather_async(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
+        return await AsyncCall(self._journal).gather(children)
+
+    def first(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
+        """Suspends the task until one of up to 100 children has ended. Returns the first, or None at the timeout."""
+        return run_inline(Call(self._journal).first(name, children, timeout))
+
+    async def first_async(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
+        return await AsyncCall(self._journal).first(name, children, timeout)
+
+    @contextlib.contextmanager
+    def _as_current(self) -> Iterator[None]:
+        """Makes current and once work in a thread that the task has started."""
+        token = running.set(self)
+        try:
+            yield
+        finally:
+            running.reset(token)
 
 
 running: contextvars.ContextVar[Execution] = contextvars.ContextVar("carillon.execution")

@@ -54,7 +54,7 @@ def once(connection: object, function: Callable[[Any], R], *, key: str | None = 
     such as Django's atomic(), once is a savepoint and commits with the block.
 
     The function's result is stored as JSON. Every delivery returns it as read back, with the function's return annotation.
-    With a key, the function commits once for that key, whichever job calls it.
+    With a key, the function commits once for that key, whichever job calls it. In a durable step, it defaults to the step's key.
     The function must neither commit nor roll back, and its effects outside the transaction can repeat.
 
     A second call without a key in one attempt does not call its function. It raises NonRetryable if strict, and otherwise logs a warning

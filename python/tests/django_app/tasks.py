@@ -41,6 +41,21 @@ def count_down(number):
 
 
 @task
+def approve():
+    job = carillon.current()
+    for name in "ab":
+        job.run(name, carillon.once, connection, lambda cursor: cursor.execute("INSERT INTO effects VALUES ('step')") and None)
+    job.sleep("pause", 0)
+    return job.wait("approved", timeout=86400)
+
+
+@task
+async def delegate():
+    job = carillon.current()
+    return await (await job.start_async("echo", carillon.django.job(echo, [1], queue=job.queue))).result_async()
+
+
+@task
 async def refuse():
     raise carillon.NonRetryable("no")
 

@@ -8,7 +8,8 @@ It also supervises the task processes, if the worker has any, so their jobs do n
 
 The processes exchange tuples, in which a number identifies an attempt:
 
-    from an attempt:      ("line", number, time, level, text), ("checkpoint", number, base64), ("waiting", number, 1 or -1)
+    from an attempt:      ("line", number, time, level, text), ("checkpoint", number, base64), ("waiting", number, 1 or -1),
+                          ("lost", number)
     to the worker:        ("start", number, lease), ("interrupt", number, reason), ("stuck", number, text), ("started", total),
                           ("log", level, text), ("record", fields, was handled), ("exit", error or None)
     from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("stop",)

@@ -101,6 +101,8 @@ class _Manager:
                 self._running[number].checkpoint = data
             case ("waiting", number, change) if number in self._running:
                 self._running[number].awaited_results += change
+            case ("lost", number) if number in self._running:
+                self._interrupt(self._running[number], self._running[number].why_ended())
             case ("timeout", number):
                 self._interrupt(self._running[number], "timeout")
             case ("record" | "started", *_):

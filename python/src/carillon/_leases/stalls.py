@@ -61,7 +61,7 @@ class DeadlockWarning:
             self._due = math.inf
             log.warning(
                 "every slot is waiting for the result of another job (in %s), so this worker cannot run those jobs; "
-                "give them a queue with its own worker, or use a workflow",
+                "start them as children with current().start(name, job), whose result() frees the slot, or give them their own worker",
                 ", ".join(sorted({lease.kind for lease in waiting})),
             )
 

@@ -23,6 +23,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from .._attempt import NeedsUpgrade, active
+from .._journal import Suspended
 from .._middleware import Manager
 from .._values import UnknownArgument
 from ..app import App
@@ -126,7 +127,7 @@ def _handler(backend: TaskBackend, task: Task) -> Callable[..., Any]:
         await task_started.asend_robust(sender, task_result=result)
         try:
             with _recording(result):
-                return _succeed(result, await _call(result))
+                return _succeed(result, await _await(_call(result)))
         finally:
             with contextlib.suppress(asyncio.CancelledError):
                 await sync_to_async(task_finished.send_robust)(sender, task_result=result)  # Unlike asend, it passes sys.exc_info() on.
@@ -135,8 +136,8 @@ def _handler(backend: TaskBackend, task: Task) -> Callable[..., Any]:
 
 
 async def _await(coroutine: Any) -> Any:
-    """Runs an async function that is behind a plain decorator."""
-    return await coroutine
+    """Runs an async function, which may be behind a plain decorator."""
+    return await active.get().await_task(coroutine)
 
 
 def _start(alias: str, task: Task, payload: dict[str, Any]) -> TaskResult:
@@ -169,7 +170,10 @@ def _succeed(result: TaskResult, value: object) -> object:
 def _recording(result: TaskResult) -> Iterator[None]:
     """Records an exception in the result."""
     try:
-        yield
+        with _imposed_ending():
+            yield
+    except Suspended:  # The attempt remembers it. Django would log an exception's traceback at task_finished.
+        update(result, status=TaskResultStatus.READY, finished_at=None)
     except Snooze:
         update(result, status=TaskResultStatus.READY)
         raise
@@ -180,6 +184,18 @@ def _recording(result: TaskResult) -> Iterator[None]:
         if _django_logs_failures():
             active.get().logged_error = error
         raise
+
+
+@contextlib.contextmanager
+def _imposed_ending() -> Iterator[None]:
+    attempt = active.get()
+    try:
+        yield
+    except BaseException as error:
+        if not attempt.imposed_ending(error):
+            raise
+    if ending := attempt.imposed_ending():
+        raise ending
 
 
 def _django_logs_failures() -> bool:

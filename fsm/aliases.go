@@ -152,6 +152,7 @@ const (
 	KindSequence    = keys.KindSequence
 	KindRun         = keys.KindRun
 	KindStep        = keys.KindStep
+	KindExtended    = keys.KindExtended
 	KindLog         = keys.KindLog
 	KindHardState   = keys.KindHardState
 	KindConfState   = keys.KindConfState

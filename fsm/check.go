@@ -52,6 +52,9 @@ const (
 	// RuleWorkflow requires that the progress of a run matches its execution and those of its
 	// steps, and that an unfinished run has something to wait for.
 	RuleWorkflow = check.RuleWorkflow
+	// RuleJournal requires that a journal is complete, matches its index and has an execution or an
+	// expiry time, that its pending children exist, and that no suspension has outlasted its cause.
+	RuleJournal = check.RuleJournal
 	// RuleSlot requires that every job is in the shard that owns its slot. [CheckSlots]
 	// checks this.
 	RuleSlot = check.RuleSlot

@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -17,6 +18,8 @@ const (
 	MaxJournalNameBytes = bound.MaxJournalNameBytes
 	// MaxWaitSources limits the signals and children of one wait.
 	MaxWaitSources = bound.MaxWaitSources
+	// CountedSuspended makes CountByQueue count the suspended executions, which CountedRetrying leaves out.
+	CountedSuspended = query.CountedSuspended
 )
 
 // ReadJournal returns the entries of e's journal in the order in which they were added.

@@ -22,6 +22,8 @@ type Totals struct {
 	TimedOut uint64
 	// DeadRestored and SkippedRestored count the dead letters and the skipped occurrences of releases from quarantine.
 	DeadRestored, SkippedRestored uint64
+	// JournalEntries counts the entries that handlers have recorded, and Signals the accepted signals.
+	JournalEntries, Signals uint64
 }
 
 // TotalsOf returns the totals in a shard's meta row.
@@ -33,6 +35,7 @@ func TotalsOf(m *storagev1.Meta) Totals {
 		DeadFailed: m.GetDeadTotal() - m.GetPoisonedTotal() - m.GetRestoredDeadTotal(), DeadPoisoned: m.GetPoisonedTotal(),
 		Stale: m.GetStaleTotal(), Conflicts: m.GetConflictsTotal(), Duplicates: m.GetDuplicatesTotal(),
 		TimedOut: m.GetTimedOutTotal(), DeadRestored: m.GetRestoredDeadTotal(), SkippedRestored: m.GetRestoredSkippedTotal(),
+		JournalEntries: m.GetJournalEntriesTotal(), Signals: m.GetSignalsTotal(),
 	}
 	copy(t.Skipped[:], m.GetSkippedBy())
 	return t
@@ -63,4 +66,6 @@ func (t *Totals) AddGrowth(before, after Totals) {
 	t.TimedOut += after.TimedOut - before.TimedOut
 	t.DeadRestored += after.DeadRestored - before.DeadRestored
 	t.SkippedRestored += after.SkippedRestored - before.SkippedRestored
+	t.JournalEntries += after.JournalEntries - before.JournalEntries
+	t.Signals += after.Signals - before.Signals
 }

@@ -80,7 +80,14 @@ func (rp *Repairer) repairRow(named *storagev1.RepairRow) bool {
 	if !ok {
 		return false
 	}
-	f := check.PlanFix(rp.Tx, rp.Tx.Meta, rp.Tasks.Releasing(), named, key, value)
+	var r rows.Reader = rp.Tx
+	if named.Rule == check.RuleJournal {
+		if rp.Tx.Searched >= bound.MaxFindRows {
+			return false // the next diagnosis names it again
+		}
+		r = chargedReader{rp.Tx}
+	}
+	f := check.PlanFix(r, rp.Tx.Meta, rp.Tasks.Releasing(), named, key, value)
 	if f.Needed() && f.Action == named.Action {
 		f.Apply(repairTarget{rp.Tx, rp})
 		return true
@@ -90,6 +97,17 @@ func (rp *Repairer) repairRow(named *storagev1.RepairRow) bool {
 		rp.Timers.Announce(key, value)
 	}
 	return false
+}
+
+// chargedReader counts scanned rows against the entry's budget, because the fix of a journal reads all of it.
+type chargedReader struct{ *txn.Tx }
+
+func (r chargedReader) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	const bytesPerUnit = 512
+	r.Tx.Scan(start, end, func(key, value []byte) bool {
+		r.Searched += 1 + len(value)/bytesPerUnit
+		return fn(key, value)
+	})
 }
 
 // correctCounters reports whether there was anything to correct.

@@ -33,6 +33,7 @@ const (
 	RulePermits      = "permits"
 	RuleSequence     = "sequence"
 	RuleWorkflow     = "workflow"
+	RuleJournal      = "journal"
 )
 
 // Violation is an inconsistency that Shard found.
@@ -142,7 +143,7 @@ func (c *checker) run(maxHashes int) {
 		{keys.KindRetrying, c.retryingRow}, {keys.KindDead, c.deadRow}, {keys.KindEnded, c.endedRow}, {keys.KindBlob, c.blobRow},
 		{keys.KindIdempotency, c.recordRow}, {keys.KindAudit, c.auditRow}, {keys.KindMonitor, c.monitorRow}, {keys.KindPhase, c.phaseRow},
 		{keys.KindAttemptLog, c.logRow}, {keys.KindSequence, c.memberRow()}, {keys.KindRun, c.runRow}, {keys.KindStep, c.stepRow()},
-		{keys.KindExtended, c.recurringEntry},
+		{keys.KindExtended, c.extendedRow()},
 	} {
 		c.each(kind.kind, kind.check)
 		if kind.kind == keys.KindSettings {

@@ -126,6 +126,9 @@ func (d *diagnosis) countTimer(key, value []byte) {
 		d.counted.Waiting++
 	case keys.TimerRetry:
 		d.retryTimers++
+		if rows.IsSuspendedRow(value) {
+			d.counted.Suspended++
+		}
 	case keys.TimerLeaseEnd:
 		t, ok := keys.ParseTimer(key)
 		if last, _ := rows.DecodeU64(value); ok && t.AtMS > d.meta.ClockMs+bound.MaxLeaseMS && len(d.lateLeases) < bound.MaxBatch {

@@ -59,6 +59,9 @@ func PlanFix(r rows.Reader, meta *storagev1.Meta, releases []*storagev1.Task, na
 	case named.Action != storagev1.RowAction_ROW_ACTION_DISCARD:
 		return d.fix(named.Rule, key, value)
 	case isDiscardable(key) && xxhash.Sum64(value) == named.ValueHash:
+		if f := d.journalDiscard(key, value); f.Needed() {
+			return f
+		}
 		return discard(key)
 	}
 	return Fix{}
@@ -107,6 +110,8 @@ func (d deriver) fix(rule string, key, value []byte) Fix {
 		return d.sequenceFix(key, value)
 	case RuleWorkflow:
 		return d.idleRunFix(key, value)
+	case RuleJournal:
+		return d.journalFix(key, value)
 	case RuleJob:
 		return d.recurringIndexFix(key, value)
 	case RuleRow:
@@ -137,6 +142,11 @@ func (d deriver) has(key []byte) bool {
 func (d deriver) expiryFix(key, value []byte) Fix {
 	if key[0] == keys.KindAttemptLog {
 		return d.logFix(key, value)
+	}
+	if _, indexKey, ok := keys.ParseJournal(key); ok {
+		if at := readJournalIndex(d.r, indexKey).GetExpiresMs(); at != 0 {
+			return d.ensureExpiry(at, keys.ExpireJournal, keys.JournalRef(indexKey))
+		}
 	}
 	if key[0] == keys.KindStep {
 		return d.abandonedStepFix(key, value)

@@ -107,7 +107,9 @@ func (c *checker) jobRow(key []byte, tenant, jobID string, j *storagev1.Job) {
 	case until != 0 && !c.has(keys.JobTimer(until, keys.TimerResume, tenant, jobID)):
 		c.fail(RuleTimer, key, "there is no timer at %d for the end of the pause", until)
 	}
-	c.inSequence(key, pausedExecution(tenant, jobID, j))
+	paused := pausedExecution(tenant, jobID, j)
+	c.inSequence(key, paused)
+	c.inJournals(key, paused)
 	c.payload(key, tenant, jobID, j.Incarnation, j.Template)
 }
 

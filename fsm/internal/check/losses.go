@@ -112,7 +112,7 @@ func ownerOfRow(key, value []byte) keys.Identity {
 			return rows.OwnerOf(run, id)
 		}
 		return keys.Identity{Tenant: id.Tenant, JobID: id.JobID}
-	case keys.KindPhase:
+	case keys.KindPhase, keys.KindExtended:
 		if job, ok := keys.JobIn(key); ok {
 			return keys.Identity{Tenant: job.Tenant, JobID: job.JobID}
 		}
@@ -175,9 +175,10 @@ func remedyFor(v Violation, id *keys.Identity, j *storagev1.Job) storagev1.Remed
 	kind := v.Key[0]
 	hasJob := j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED && (id.Incarnation == 0 || id.Incarnation == j.Incarnation)
 	isUnfinished := id.Incarnation != 0 && (kind == keys.KindTimer || kind == keys.KindReady || kind == keys.KindHeld || kind == keys.KindLeased)
-	isDependency := v.Rule == RuleSequence || v.Rule == RuleWorkflow
+	isDependency := v.Rule == RuleSequence || v.Rule == RuleWorkflow || v.Rule == RuleJournal
 	switch {
-	case v.Rule == RuleRow && !(kind == keys.KindJob && hasJob), kind == keys.KindSequence, kind == keys.KindRun, kind == keys.KindStep:
+	case v.Rule == RuleRow && !(kind == keys.KindJob && hasJob), kind == keys.KindSequence, kind == keys.KindRun, kind == keys.KindStep,
+		keys.IsJournal(v.Key):
 		return storagev1.Remedy_REMEDY_DISCARD_ROW
 	case v.Rule == RuleMarker && hasJob:
 		return storagev1.Remedy_REMEDY_PAUSE_AND_RESUME_JOB

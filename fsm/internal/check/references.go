@@ -11,7 +11,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// references screens the members of sequences and the live items of runs, each of which refers to an unfinished execution. That
+// references screens the members of sequences, the live items of runs, journals and their pending children. Each refers to an execution, which
 // cannot be looked up, because leases have no index by identity. Instead, each reference adds its hash to a sum, and an execution
 // that finds its reference subtracts it. Only if something remains are the rows read again.
 type references struct {
@@ -45,6 +45,7 @@ func (c *checker) danglingReferences() {
 				c.fail(RuleSequence, key, "the sequence waits for job %q, which has no unfinished execution at this position", m.JobId)
 			}
 		})
+		c.danglingJournals(isDangling)
 		c.each(keys.KindRun, func(key, value []byte) {
 			id, run := decodeRun(key, value)
 			eachLiveItem(id, run, func(item *keys.Identity) {
@@ -58,9 +59,18 @@ func (c *checker) danglingReferences() {
 
 // eachReferenced calls fn with the hash of each reference that an execution matches.
 func (c *checker) eachReferenced(fn func(hash uint64)) {
-	for _, kind := range [...]byte{keys.KindJob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindDead} {
+	for _, kind := range [...]byte{keys.KindJob, keys.KindTimer, keys.KindReady, keys.KindLeased, keys.KindHeld, keys.KindDead, keys.KindStep} {
 		c.each(kind, func(key, value []byte) {
 			e := executionOf(key, value)
+			if e.GetHasJournal() {
+				fn(xxhash.Sum64(keys.Journal(e)))
+			}
+			if entry := pendingEntryOf(c.r, e); entry != nil {
+				fn(xxhash.Sum64(entry))
+			}
+			if kind == keys.KindStep {
+				return
+			}
 			if needsMember(key, e) {
 				if ref, m, _ := findMember(c.r, e); isMemberOf(m, e) {
 					fn(xxhash.Sum64(ref.Key()))

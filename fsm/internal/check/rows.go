@@ -158,7 +158,7 @@ func (c *checker) expiryRow(key, value []byte) {
 		c.buckets[string(row(keys.KindPermit))] = true
 	case keys.ExpireBlob:
 		c.replaced[xxhash.Sum64(ref)] = struct{}{}
-	case keys.ExpireLog, keys.ExpireRun: // the row may have gone with its tenant
+	case keys.ExpireLog, keys.ExpireRun, keys.ExpireJournal: // the row may have gone with its tenant
 	case keys.ExpireRecord:
 		rec := &storagev1.IdempotencyRecord{}
 		c.requireRow(key, row(keys.KindIdempotency), at, rec.UnmarshalVT, func() int64 { return rec.RecordedMs + bound.RecordKeptMS })
@@ -267,6 +267,7 @@ func (c *checker) waitingRow(key, value []byte, t *keys.Timer) {
 	c.note(key, e)
 	c.inSequence(key, e)
 	c.inWorkflow(key, e)
+	c.inJournals(key, e)
 	if id := keys.IdentityOf(e); !e.OneShot {
 		c.screen.mark(keys.IdentityHash(&id))
 	}
@@ -277,6 +278,9 @@ func (c *checker) retryRow(key, value []byte, t *keys.Timer) {
 	e := c.decode(key, value, &t.ID, storagev1.ExecutionState_EXECUTION_STATE_RETRYING)
 	if e == nil {
 		return
+	}
+	if e.Suspension != nil {
+		c.counted.Suspended++
 	}
 	at, ok := c.r.Get(keys.OfExecution(keys.KindRetrying, &t.ID))
 	if !ok || !bytes.Equal(at, keys.AppendTime(nil, t.AtMS)) {
@@ -407,6 +411,7 @@ func (c *checker) deadRow(key, value []byte) {
 	c.requireExpiry(key, e.ExpiresMs, keys.ExpireDead)
 	c.inSequence(key, e)
 	c.inWorkflow(key, e)
+	c.inJournals(key, e)
 	c.payloadOf(key, e)
 }
 
@@ -481,6 +486,7 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 	}
 	c.inSequence(key, e)
 	c.inWorkflow(key, e)
+	c.inJournals(key, e)
 	if e.HasLogs {
 		c.liveLogs[keys.IdentityHash(new(keys.IdentityOf(e)))] = struct{}{}
 	}

@@ -188,6 +188,7 @@ func (c *checker) stepRow() func(key, value []byte) {
 			return
 		}
 		e := c.decode(key, value, &id, storagev1.ExecutionState_EXECUTION_STATE_DEAD)
+		c.inJournals(key, e)
 		if e == nil || keys.RunIdentity(id) == lastRun {
 			return
 		}

@@ -49,6 +49,9 @@ func (rc *Recorder) Record(w *storagev1.JournalWrite) result.Item {
 		return result.Item{Refusal: result.LeaseEnded()}
 	}
 	j := rc.Journals.Open(e)
+	if j.IsLost(e) {
+		return result.Item{Refusal: result.LeaseEnded()}
+	}
 	if entry := j.Entry(w.Name); entry != nil {
 		return rc.revisit(e, j, entry, w.Kind)
 	}

@@ -91,6 +91,8 @@ func (s *Signals) refusal(e *storagev1.Execution, j *journals.Journal, signal *s
 		return result.Refuse(result.FailedPrecondition, "the execution has ended, so it accepts no new signals")
 	case s.Status.OutlivedJob(e):
 		return result.Refuse(result.FailedPrecondition, "the execution's job was deleted")
+	case j.IsLost(e):
+		return result.Refuse(result.FailedPrecondition, "the execution's journal is lost; see 'carillon cluster repair'")
 	case rows.IsRun(e):
 		return result.Refuse(result.FailedPrecondition, "the execution is a workflow run; signal one of those that 'carillon executions steps' lists")
 	}

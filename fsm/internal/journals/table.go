@@ -41,6 +41,12 @@ func (t *Table) TakeRequests() (r Requests, ok bool) {
 	return r, len(r.Resume)+len(r.Cancel) > 0
 }
 
+// TakeResumes is TakeRequests for the parents alone.
+func (t *Table) TakeResumes() (parents []keys.Identity) {
+	parents, t.requests.Resume = t.requests.Resume, nil
+	return parents
+}
+
 // At returns the journal whose index is at key, or nil.
 func (t *Table) At(key []byte) *Journal {
 	if index := rows.Get[storagev1.JournalIndex](t.Tx, key); index != nil {
@@ -60,6 +66,12 @@ func (t *Table) Of(e *storagev1.Execution) *Journal {
 // Open returns e's journal, or an empty one. A caller that saves it must store e with HasJournal.
 func (t *Table) Open(e *storagev1.Execution) *Journal {
 	j := t.Of(e)
+	if j == nil && rows.IsStep(e) {
+		// A run that starts again uses the ids of its earlier steps, whose journals may not have been removed yet.
+		if j = t.At(keys.Journal(e)); j != nil {
+			j.revive()
+		}
+	}
 	if j == nil {
 		return &Journal{JournalIndex: &storagev1.JournalIndex{}, Key: keys.Journal(e), tx: t.Tx}
 	}
@@ -69,10 +81,16 @@ func (t *Table) Open(e *storagev1.Execution) *Journal {
 // Revive undoes the end of a cancelled execution that is going to run again.
 func (t *Table) Revive(e *storagev1.Execution) {
 	if j := t.Of(e); j != nil && j.Stopped {
-		j.Stopped, j.Cancelling, j.CancelFrom, j.ExpiresMs = false, false, "", 0
+		j.revive()
 		j.Save()
 	}
 }
+
+func (j *Journal) revive() { j.Stopped, j.Cancelling, j.CancelFrom, j.ExpiresMs = false, false, "", 0 }
+
+// IsLost reports whether Open has found no index for an execution that had one, because of damage or the deletion of its tenant.
+// Adding an entry would then make a partial journal look complete.
+func (j *Journal) IsLost(e *storagev1.Execution) bool { return e.HasJournal && j.LastPosition == 0 }
 
 // Stop has the children of e cancelled.
 func (t *Table) Stop(e *storagev1.Execution) {

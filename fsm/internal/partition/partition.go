@@ -348,6 +348,8 @@ func addLifetimeCounters(sum, m *storagev1.Meta) {
 	sum.TimedOutTotal += m.TimedOutTotal
 	sum.RestoredDeadTotal += m.RestoredDeadTotal
 	sum.RestoredSkippedTotal += m.RestoredSkippedTotal
+	sum.JournalEntriesTotal += m.JournalEntriesTotal
+	sum.SignalsTotal += m.SignalsTotal
 	for i, n := range m.SkippedBy {
 		if i == len(sum.SkippedBy) {
 			sum.SkippedBy = append(sum.SkippedBy, 0)

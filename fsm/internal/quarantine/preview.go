@@ -32,11 +32,14 @@ type ReleasePreview struct {
 	QueuesIncomplete bool
 	// Tasks counts the unfinished backfills and requeues.
 	Tasks uint64
+	// Suspended counts the executions that sleep or wait. Those whose deadline has passed by UntilMS are also in Total.Retrying.
+	Suspended uint64
 }
 
 // Add adds the work of a shard whose release has not begun.
 func (p *ReleasePreview) Add(r rows.Reader) {
 	meta := rows.ReadMeta(r)
+	p.Suspended += meta.Suspended
 	p.Total.Ready += meta.Ready
 	p.Total.Held += rows.HeldRows(meta)
 	p.Total.Leased += meta.Leased

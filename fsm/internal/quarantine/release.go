@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -128,6 +129,7 @@ func (r *releaseStep) step(limit int) {
 				return
 			}
 			r.Tx.Work++
+			r.releaseParents()
 		}
 		if r.q.Cursor = next; next == nil {
 			r.q.Cursor = r.kindAfter(kind)
@@ -218,6 +220,20 @@ func (r *releaseStep) visit(key []byte) bool {
 	return true
 }
 
+// releaseParents ends the executions that the end of a child would resume, because the old cluster may have continued them too.
+func (r *releaseStep) releaseParents() {
+	if r.runsWork() {
+		return
+	}
+	for _, id := range r.Executions.Journals.TakeResumes() {
+		if e, key := search.NewFinder(r.Tx, 0).Retrying(&id); e.GetSuspension().GetChildren() > 0 {
+			r.releaseExecution(key, e)
+			r.Tx.Work++
+			r.releaseParents()
+		}
+	}
+}
+
 // stopTask stops a backfill or a requeue, whose remaining executions may already have run.
 func (r *releaseStep) stopTask(key []byte) {
 	t := rows.ReadTask(r.Tx, string(key[1:len(key)-1]))
@@ -284,7 +300,7 @@ func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 // endState returns the state in which e ends, unless a task cancels it.
 func (r *releaseStep) endState(e *storagev1.Execution) storagev1.ExecutionState {
 	switch {
-	case r.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED:
+	case r.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED, r.Executions.Journals.IsOrphan(e):
 		return storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 	case r.q.Mode == storagev1.ReleaseMode_RELEASE_MODE_SKIP:
 		return storagev1.ExecutionState_EXECUTION_STATE_SKIPPED
@@ -301,6 +317,9 @@ func (r *releaseStep) end(e *storagev1.Execution) {
 	}
 	state := r.endState(e)
 	if state == storagev1.ExecutionState_EXECUTION_STATE_CANCELLED {
+		if r.Executions.Journals.IsOrphan(e) {
+			e.Error = journals.OrphanReason
+		}
 		r.Executions.PutEnded(e, state)
 		return
 	}

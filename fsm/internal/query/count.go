@@ -17,19 +17,23 @@ const (
 	CountedRunning CountedState = iota
 	CountedRetrying
 	CountedDead
-	// CountedStates is the number of states, without those of sequences.
+	// CountedStates is the number of states, without the further ones.
 	CountedStates
 )
 
-// The states of sequences that CountByQueue counts. An execution is stalled if it is a dead letter and the head of its sequence.
+// Further states that CountByQueue counts. An execution is stalled if it is a dead letter and the head of its sequence.
 const (
 	CountedBlocked = CountedStates + iota
 	CountedStalled
+	// CountedSuspended is the executions that have a suspension. CountedRetrying leaves them out.
+	CountedSuspended
 )
 
 // Total returns the exact number of a shard's executions in the state.
 func (s CountedState) Total(meta *storagev1.Meta) uint64 {
-	return [...]uint64{meta.GetLeased(), meta.GetRetrying(), meta.GetDead(), meta.GetBlocked(), meta.GetStalledSequences()}[s]
+	return [...]uint64{
+		meta.GetLeased(), meta.GetRetrying() - meta.GetSuspended(), meta.GetDead(), meta.GetBlocked(), meta.GetStalledSequences(), meta.GetSuspended(),
+	}[s]
 }
 
 // CountLimits bounds a count by the executions and bytes that it reads, and by the
@@ -73,10 +77,11 @@ func scanState(r rows.Reader, state CountedState, fn func(key, value []byte, isI
 		scanDeadMembers(r, []byte{keys.KindDead}, func(key, value []byte, e *storagev1.Execution) bool { return fn(key, value, isHead(r, e)) })
 		return
 	}
-	kind := [...]byte{keys.KindLeased, keys.KindRetrying, keys.KindDead, keys.KindHeld}[state]
+	kind := [...]byte{keys.KindLeased, keys.KindRetrying, keys.KindDead, keys.KindHeld, CountedSuspended: keys.KindRetrying}[state]
 	rows.ScanKind(r, kind, func(key, value []byte) bool {
 		if kind == keys.KindRetrying {
 			value = retryingRow(r, key, value)
+			return fn(key, value, rows.IsSuspendedRow(value) == (state == CountedSuspended))
 		}
 		return fn(key, value, kind != keys.KindHeld || rows.StateIn(value) == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED)
 	})

@@ -78,10 +78,8 @@ func FindOneShot(r rows.Reader, tenant, jobID string) (found OneShot, ok bool) {
 	}
 	found.ID, found.Paused = keys.OneShotIdentity(tenant, jobID, j), j.Template != nil
 	if found.Paused {
-		found.Execution = &storagev1.Execution{
-			Tenant: tenant, JobId: jobID, Incarnation: j.Incarnation, JobVersion: j.Version, OneShot: true, Template: j.Template,
-			Kind: found.ID.Kind, NominalMs: found.ID.NominalMS, State: storagev1.ExecutionState_EXECUTION_STATE_WAITING,
-		}
+		found.Execution = search.PausedOneShot(keys.JobRef{Tenant: tenant, JobID: jobID}, j)
+		found.Execution.State = storagev1.ExecutionState_EXECUTION_STATE_WAITING
 		return found, true
 	}
 	found.Execution, _ = search.FindRecent(r, &found.ID)

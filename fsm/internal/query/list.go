@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 
@@ -116,6 +117,8 @@ type ExecutionFilter struct {
 	Handler string
 	// SequenceKey needs the tenant. A list then has the members of each sequence in order.
 	SequenceKey string
+	// Suspended, unless it is nil, selects the executions with or without a suspension.
+	Suspended *bool
 }
 
 func (f *ExecutionFilter) onlyFinished() bool {
@@ -136,6 +139,7 @@ func (f *ExecutionFilter) onlyDead() bool {
 func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
 	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
 		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
+		(f.Suspended == nil || *f.Suspended == (e.Suspension != nil)) &&
 		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
 		f.matchesTime(e) && (f.Handler == "" || filters.HasLabel(e.Template.GetHeaders(), jobheader.Handler, f.Handler, false)) &&
 		filters.MatchesDead(&storagev1.Filter{
@@ -155,6 +159,9 @@ func ListExecutionsByLabel(
 ) (found []*storagev1.Execution, next []byte) {
 	if filter.onlyDead() && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
 		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // no other rows need be read
+	}
+	if filter.Suspended != nil && *filter.Suspended {
+		filter.State = cmp.Or(filter.State, storagev1.ExecutionState_EXECUTION_STATE_RETRYING)
 	}
 	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: filter, limit: limit}
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {

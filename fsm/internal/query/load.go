@@ -184,7 +184,7 @@ func (s *loadStep) readTimers() bool {
 
 func (s *loadStep) addTimer(key, value []byte) {
 	t := keys.MustTimer(key)
-	if t.ID.Tenant != s.Tenant || t.Kind != keys.TimerOneShot && t.Kind != keys.TimerRetry {
+	if t.ID.Tenant != s.Tenant || t.Kind != keys.TimerOneShot && !isRetryTimer(t.Kind, value) {
 		return
 	}
 	queue := rows.QueueIn(key, value)
@@ -196,6 +196,11 @@ func (s *loadStep) addTimer(key, value []byte) {
 	if t.AtMS >= s.countsFrom(string(queue), labels) {
 		s.sink.AddRun(t.AtMS)
 	}
+}
+
+// isRetryTimer leaves out suspended executions, whose timers are mostly timeouts that never fire.
+func isRetryTimer(kind keys.TimerKind, value []byte) bool {
+	return kind == keys.TimerRetry && !rows.IsSuspendedRow(value)
 }
 
 func (s *LoadScan) covers(ms int64) bool { return s.FromMS <= ms && ms < s.ToMS }
@@ -286,7 +291,7 @@ func mayHaveTimers(r rows.Reader, tenant string) (found bool) {
 // runOf decodes a timer. ok is false unless the timer starts a run that matches f.
 func (f *UpcomingFilter) runOf(key, value []byte) (run UpcomingRun, ok bool) {
 	t := keys.MustTimer(key)
-	if t.ID.Tenant != f.Tenant || t.Kind != keys.TimerOneShot && t.Kind != keys.TimerRecurring && t.Kind != keys.TimerRetry {
+	if t.ID.Tenant != f.Tenant || t.Kind != keys.TimerOneShot && t.Kind != keys.TimerRecurring && !isRetryTimer(t.Kind, value) {
 		return UpcomingRun{}, false
 	}
 	ref := rows.MustTimerRef(key, value)

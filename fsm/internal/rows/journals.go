@@ -26,6 +26,16 @@ func JournalBytes(entry *storagev1.JournalEntry) uint64 {
 	return uint64(n)
 }
 
+// CountEntry adds an entry to an index that is being derived.
+func CountEntry(index *storagev1.JournalIndex, entry *storagev1.JournalEntry) {
+	index.Entries++
+	index.Bytes += JournalBytes(entry)
+	index.LastPosition = max(index.LastPosition, entry.Position, entry.FinishOrder)
+	if IsPendingChild(entry) {
+		index.PendingChildren++
+	}
+}
+
 // ScanJournal calls fn with a copy of each entry of the journal at index, in key order, until it returns false.
 func ScanJournal(r Reader, index []byte, fn func(*storagev1.JournalEntry) bool) {
 	ScanJournalFrom(r, index, "", fn)

@@ -46,20 +46,27 @@ func DecodeCopy(encoded []byte) (*Copy, error) {
 	}
 	c := &Copy{split: stored.Split, cursor: stored.Cursor, rows: stored.Rows, bytes: stored.Bytes}
 	gauges := rows.GaugesOf(&c.counted)
-	if c.split == nil || len(stored.Gauges) != len(gauges) {
+	if c.split == nil || len(stored.Gauges) < requiredGauges || len(stored.Gauges) > len(gauges) {
 		return nil, errors.New("decode the progress of a split: the record is incomplete")
 	}
-	for i, g := range gauges {
-		*g.Value = stored.Gauges[i]
+	for i, n := range stored.Gauges {
+		*gauges[i].Value = n
 	}
 	return c, nil
 }
+
+// requiredGauges is the number of gauges in the first release with splits. Later ones are stored only when they are in use, so that a
+// copy survives an upgrade and its rollback.
+const requiredGauges = 11
 
 // Encode returns the state from which the copy resumes after a restart.
 func (c *Copy) Encode() []byte {
 	stored := &storagev1.SplitCopy{Split: c.split, Cursor: c.cursor, Rows: c.rows, Bytes: c.bytes}
 	for _, g := range rows.GaugesOf(&c.counted) {
 		stored.Gauges = append(stored.Gauges, *g.Value)
+	}
+	if c.counted.Suspended == 0 {
+		stored.Gauges = stored.Gauges[:requiredGauges]
 	}
 	return rows.MustEncode(stored.MarshalVT())
 }
@@ -190,8 +197,9 @@ func (m *mirror) DeleteRange(start, end []byte) {
 
 // uncount removes the row that is stored at key from the gauges. It reads only rows that may count.
 func (m *mirror) uncount(owners side, key []byte) {
-	// The row of a sequence is the only one that counts with some values but not with an empty one.
-	if owners != other || key[0] != keys.KindSequence && rows.GaugeOf(&m.copy.counted, key, nil) == nil {
+	// Only these rows count with some values but not with an empty one.
+	needsValue := key[0] == keys.KindSequence || key[0] == keys.KindTimer && keys.TimerKindOf(key) == keys.TimerRetry
+	if owners != other || !needsValue && rows.GaugeOf(&m.copy.counted, key, nil) == nil {
 		return
 	}
 	if value, ok := m.Get(key); ok {

@@ -42,7 +42,8 @@ type move struct {
 
 func (p *plan) planExecutions() *storagev1.UndeleteResult {
 	s, list := p.saved, p.saved.Executions
-	if e := search.PausedOneShot(keys.JobRef{Tenant: s.Tenant, JobID: s.JobId}, s.Job); e != nil && s.Part == 0 {
+	isListed := len(list) > 0 && list[0].Execution.OneShot && list[0].LateFencing == 0 // a paused job's execution is only if it has signals
+	if e := search.PausedOneShot(keys.JobRef{Tenant: s.Tenant, JobID: s.JobId}, s.Job); e != nil && s.Part == 0 && !isListed {
 		e.State = waiting
 		list = slices.Insert(list, 0, &storagev1.SavedExecution{Execution: e})
 	}
@@ -64,6 +65,9 @@ func (p *plan) planExecutions() *storagev1.UndeleteResult {
 		p.moves = append(p.moves, p.planExecution(x))
 	}
 	for _, m := range p.moves {
+		if other := p.planJournals(m); other != nil {
+			return other
+		}
 		switch {
 		case m.action <= keep:
 		case m.saved.LateFencing == 0 && p.hasUnsettledRun(m):
@@ -115,6 +119,9 @@ func (p *plan) planOneShot(x *storagev1.SavedExecution) *storagev1.UndeleteResul
 	if m.action == resume && p.UniqueKeys.IsTaken(m.e, j, p.saved.SavedMs) {
 		m.action, p.report.Reason = hold, "it is held for review because another job has its unique or debounce key"
 	}
+	if m.action >= hold && isAwaitedChild(x.Execution) {
+		p.addReason("it is held for review because its parent no longer waits for it")
+	}
 	if m.action == resume && m.e.State == waiting && j.State == paused {
 		j.Template = m.e.Template
 	}
@@ -159,7 +166,7 @@ func (p *plan) planExecution(x *storagev1.SavedExecution) *move {
 	for _, lookup := range [...]func(*keys.Identity) (*storagev1.Execution, []byte){f.Held, f.Retrying, f.Dead, f.Ended} {
 		if live, key := lookup(&id); live != nil {
 			m.e, m.from = live.CloneVT(), key
-			m.action = p.actionWithRow(m.e, x.Execution)
+			m.action = p.actionWithRow(m.e, x)
 			return m
 		}
 	}
@@ -174,8 +181,8 @@ func canResume(e *storagev1.Execution) bool {
 
 // actionWithRow decides about an execution that the shard still has, and prepares live to be stored again. Only a cancellation by the
 // deletion is undone.
-func (p *plan) actionWithRow(live, saved *storagev1.Execution) action {
-	u, t := p.job.Undeletion, live.Template
+func (p *plan) actionWithRow(live *storagev1.Execution, x *storagev1.SavedExecution) action {
+	u, t, saved := p.job.Undeletion, live.Template, x.Execution
 	// A bulk delete cancels the job that is next in a sequence before it deletes that job.
 	isEarlier := live.FinishedMs < u.DeletedMs
 	if live.State != cancelled || hasEnded(saved) || saved.CancelRequested || live.ReplacedBy != "" || live.FinishedMs > u.RestoredMs ||
@@ -188,14 +195,14 @@ func (p *plan) actionWithRow(live, saved *storagev1.Execution) action {
 	hasStarted := live.AttemptsTotal != saved.AttemptsTotal || live.FirstStartedMs != saved.FirstStartedMs
 	// Without a tombstone, somebody may have cancelled it on purpose.
 	isDoubtful := isEarlier || u.DeletedMs == 0 && (live.Error != saved.Error || !p.cannotHaveRun(saved))
-	if hasStarted || isDoubtful || !canResume(saved) || !canResume(live) {
+	if hasStarted || isDoubtful || !canResume(saved) || hasRelatives(x) || !canResume(live) {
 		return hold
 	}
 	switch {
 	case saved.State == waiting && live.ReadyMs == 0 && live.SequencePosition == 0:
 		live.State = waiting
 	case saved.State == retrying && !rows.IsRun(live):
-		live.State, live.ReadyMs = retrying, saved.ReadyMs
+		live.State, live.ReadyMs, live.Suspension = retrying, saved.ReadyMs, saved.Suspension
 	}
 	return resume
 }
@@ -208,7 +215,7 @@ func (p *plan) actionWithoutRow(x *storagev1.SavedExecution) action {
 	case hasEnded(e), e.State == dead:
 		return drop
 	case e.State == retrying && !p.stayedPaused(): // RetryExecution may have started it early, which the tombstone does not show
-	case p.mayHaveExpired():
+	case p.mayHaveExpired(), hasRelatives(x):
 	case canResume(e) && p.cannotHaveRun(e):
 		return resume
 	}

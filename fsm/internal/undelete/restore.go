@@ -156,6 +156,7 @@ func (rs *Restorer) putExecution(j *storagev1.Job, m *move) {
 	}
 	clearLease(e)
 	rs.putLogs(e, m.saved)
+	rs.putJournal(e, m.saved, m.action)
 	rs.putRun(m)
 	if m.isOvertaken {
 		rs.Tx.Meta.Incarnation++
@@ -187,7 +188,12 @@ func (rs *Restorer) resume(j *storagev1.Job, e *storagev1.Execution) {
 		j.LiveMs = append(j.LiveMs, e.NominalMs)
 	}
 	rs.Executions.Sequences.Join(e)
+	if e.State == waiting {
+		j.HasJournal, j.Parent = e.HasJournal, e.Parent
+	}
 	switch {
+	case e.Suspension != nil:
+		rs.Executions.PutRetrying(e, e.ReadyMs, storagev1.EventType_EVENT_TYPE_SNOOZED)
 	case e.State == retrying:
 		rs.Executions.PutRetrying(e, e.ReadyMs, storagev1.EventType_EVENT_TYPE_RETRYING)
 	case e.State != waiting:
@@ -227,6 +233,7 @@ func (rs *Restorer) putRun(m *move) {
 			e := step.Execution
 			clearLease(e)
 			rs.putLogs(e, step)
+			rs.putJournal(e, step, copyFinished)
 			rs.Tx.Set(keys.OfExecution(keys.KindStep, new(keys.IdentityOf(e))), rows.EncodeNamed(e))
 		}
 	}

@@ -106,6 +106,10 @@ func (sv *saver) save(jobID string) {
 			sv.addExecution(key, e)
 		}
 	}
+	if e := search.PausedOneShot(keys.JobRef{Tenant: f.Tenant, JobID: jobID}, j); e.GetHasJournal() {
+		e.State = waiting
+		sv.addExecution(keys.Job(f.Tenant, jobID), e)
+	}
 	for _, u := range sv.scanned {
 		for _, key := range u.keysByJob[jobID] {
 			sv.addRow(rows.Row{Key: key})
@@ -172,7 +176,7 @@ func (sv *saver) addPayload(s *storagev1.SavedJob, t *storagev1.Template) {
 
 // addExecution adds an execution with as much of what belongs to it as fits in one part.
 func (sv *saver) addExecution(key []byte, e *storagev1.Execution) {
-	x := sv.withLogs(e)
+	x := sv.withRecords(e)
 	if key[0] == keys.KindEnded {
 		x.Bucket = keys.MustEnded(key).Bucket
 	}
@@ -192,6 +196,10 @@ func (sv *saver) addExecution(key []byte, e *storagev1.Execution) {
 			for _, one := range all() {
 				what, one.LogIndex, one.LogPages = "the logs", nil, nil
 			}
+		case omitJournals(x.Steps, func(step *storagev1.Execution) bool { return step.State == succeeded }):
+			what = "the journals of the successful steps"
+		case omitJournals(all(), (*storagev1.Execution).GetHasJournal):
+			what = "the journal"
 		case x.Run != nil:
 			what, x.Run, x.Steps = "the steps", nil, nil
 		case len(e.Result)+len(e.Progress) > 0:
@@ -203,8 +211,9 @@ func (sv *saver) addExecution(key []byte, e *storagev1.Execution) {
 	}
 }
 
-func (sv *saver) withLogs(e *storagev1.Execution) *storagev1.SavedExecution {
+func (sv *saver) withRecords(e *storagev1.Execution) *storagev1.SavedExecution {
 	x := &storagev1.SavedExecution{Execution: e}
+	sv.readJournal(x)
 	if !e.HasLogs {
 		return x
 	}
@@ -233,7 +242,7 @@ func (sv *saver) readRun(x *storagev1.SavedExecution) {
 	}
 	x.Run = run
 	add := func(step *storagev1.Execution) bool {
-		x.Steps = append(x.Steps, sv.withLogs(step))
+		x.Steps = append(x.Steps, sv.withRecords(step))
 		return len(x.Steps)*rowsPerExecution <= bound.MaxBatch
 	}
 	sv.eachRow(keys.StepsPrefix(id), func(row rows.Row) bool {

@@ -69,7 +69,7 @@ func Fits(items ...*storagev1.SavedJob) bool {
 
 func rowsOf(list []*storagev1.SavedExecution) (n int) {
 	for _, x := range list {
-		n += rowsPerExecution + len(x.GetLogPages()) + rowsOf(x.GetSteps())
+		n += rowsPerExecution + len(x.GetLogPages()) + len(x.GetJournalEntries()) + rowsOf(x.GetSteps())
 	}
 	return n
 }

@@ -28,7 +28,7 @@ func invalidPart(s *storagev1.SavedJob, meta *storagev1.Meta) string {
 		if !v.isExecution(x) || rows.IsStep(x.Execution) && x.LateFencing == 0 {
 			return "an execution"
 		}
-		isFirst := s.Part == 0 && i == 0 && s.Job.Template == nil
+		isFirst := s.Part == 0 && i == 0 && (s.Job.Template == nil || s.Job.HasJournal)
 		if e := x.Execution; x.LateFencing == 0 && (e.OneShot && !isFirst || !v.fitsJob(e) || !v.hasValidRun(x)) {
 			return "execution " + keys.ExecutionID(e)
 		}
@@ -104,7 +104,7 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	}
 	_, isState := storagev1.ExecutionState_name[int32(e.State)]
 	switch {
-	case v.seen[id], !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
+	case v.seen[id], !hasValidEntries(x), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,
 		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs:
@@ -131,7 +131,7 @@ func (v validator) fitsJob(e *storagev1.Execution) bool {
 		rows.HoldsPosition(e) && !stallsSequence(e):
 		return false
 	case e.OneShot:
-		return e.NominalMs == j.Schedule.AtMs && (e.State != waiting || j.State == active && e.SequencePosition == 0)
+		return e.NominalMs == j.Schedule.AtMs && (e.State != waiting || (j.State == active || j.Template != nil) && e.SequencePosition == 0)
 	}
 	return e.State != waiting && e.Template.Sequence == nil && (e.Kind != scheduled || e.NominalMs <= j.WatermarkMs) &&
 		(j.Triggered || !series.IsOneShot(j))

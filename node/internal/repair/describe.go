@@ -34,6 +34,7 @@ var rowActions = map[storagev1.RowAction]string{
 	storagev1.RowAction_ROW_ACTION_METERING:           "start or stop counting the usage of tenants, according to their quota",
 	storagev1.RowAction_ROW_ACTION_RELEASE:            "release jobs and executions that still wait for a pause that has ended",
 	storagev1.RowAction_ROW_ACTION_RECURRING_INDEX:    "restore entries in the index of recurring jobs",
+	storagev1.RowAction_ROW_ACTION_JOURNAL_INDEX:      "derive the indexes of journals from their entries",
 }
 
 // remedies holds the advice for each remedy. "TENANT", "JOB", "EXECUTION", "SHARD" and "ROW" are replaced.

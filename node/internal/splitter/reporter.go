@@ -86,7 +86,7 @@ func (r *Reporter) ReportSplit(
 // jobKinds are the kinds of rows that a split divides. The raft log, events, audit records and settings would be as large in a child.
 var jobKinds = []byte{
 	fsm.KindJob, fsm.KindBlob, fsm.KindTimer, fsm.KindReady, fsm.KindLeased, fsm.KindHeld, fsm.KindRetrying, fsm.KindDead, fsm.KindEnded,
-	fsm.KindIdempotency, fsm.KindPhase, fsm.KindAttemptLog, fsm.KindSequence, fsm.KindRun, fsm.KindStep,
+	fsm.KindIdempotency, fsm.KindPhase, fsm.KindAttemptLog, fsm.KindSequence, fsm.KindRun, fsm.KindStep, fsm.KindExtended,
 }
 
 // measureJobs adds a shard's split.Size to its report.

@@ -5,13 +5,19 @@ import { CarillonError, elsewhere, proxyStatus } from "./errors.js";
 import type { ItemError } from "./gen/carillon/v1/errors_pb.js";
 import { ExchangeResponseSchema } from "./gen/carillon/v1/exchange_service_pb.js";
 import * as jobs from "./gen/carillon/v1/job_service_pb.js";
+import * as journals from "./gen/carillon/v1/journal_service_pb.js";
 import * as workers from "./gen/carillon/v1/worker_service_pb.js";
 import { FailedSequences } from "./sequence.js";
 
-type BatchRequest = jobs.BatchCreateJobsRequest | workers.HeartbeatRequest | workers.CompleteRequest;
-type BatchResponse = jobs.BatchCreateJobsResponse | workers.HeartbeatResponse | workers.CompleteResponse;
+type BatchRequest = jobs.BatchCreateJobsRequest | workers.HeartbeatRequest | workers.CompleteRequest | journals.RecordJournalRequest;
+type BatchResponse = jobs.BatchCreateJobsResponse | workers.HeartbeatResponse | workers.CompleteResponse | journals.RecordJournalResponse;
 
-const methods = [jobs.JobService.method.batchCreateJobs, workers.WorkerService.method.heartbeat, workers.WorkerService.method.complete];
+const methods = [
+  jobs.JobService.method.batchCreateJobs,
+  workers.WorkerService.method.heartbeat,
+  workers.WorkerService.method.complete,
+  journals.JournalService.method.recordJournal,
+];
 
 const isBatch = (request: Message): request is BatchRequest => methods.some(({ input }) => isMessage(request, input));
 

@@ -12,6 +12,7 @@ import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 import { ExchangeService } from "./gen/carillon/v1/exchange_service_pb.js";
 import { ExecutionService } from "./gen/carillon/v1/execution_service_pb.js";
 import { JobService } from "./gen/carillon/v1/job_service_pb.js";
+import { JournalService, type SignalExecutionResponse, type SignalJobResponse } from "./gen/carillon/v1/journal_service_pb.js";
 import { PauseService } from "./gen/carillon/v1/pause_service_pb.js";
 import { QueueService } from "./gen/carillon/v1/queue_service_pb.js";
 import { ReconcileService } from "./gen/carillon/v1/reconcile_service_pb.js";
@@ -25,8 +26,10 @@ import { StepService } from "./gen/carillon/v1/step_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
+import { decodeJson, encodeJson, findChange } from "./json.js";
 import type { BlockingLimits, Logger, Platform } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
+import { warnOfUsage } from "./usage.js";
 import { waitForJob, type WaitOptions } from "./wait.js";
 import { warningLogger, type WarningHandler } from "./warnings.js";
 
@@ -53,6 +56,7 @@ export class Carillon {
   readonly workers: Client<typeof WorkerService>;
   readonly exchanges: Client<typeof ExchangeService>;
   readonly steps: Client<typeof StepService>;
+  readonly journals: Client<typeof JournalService>;
   readonly executions: Client<typeof ExecutionService>;
   readonly queues: Client<typeof QueueService>;
   readonly scaling: Client<typeof ScalingService>;
@@ -83,6 +87,7 @@ export class Carillon {
     this.workers = createClient(WorkerService, transport);
     this.exchanges = createClient(ExchangeService, transport);
     this.steps = createClient(StepService, transport);
+    this.journals = createClient(JournalService, transport);
     this.executions = createClient(ExecutionService, transport);
     this.queues = createClient(QueueService, transport);
     this.scaling = createClient(ScalingService, transport);
@@ -115,10 +120,32 @@ export class Carillon {
     return waitForJob(this.activity, id, options);
   }
 
+  /**
+   * Sends a signal to a one-shot job, which need not be waiting yet. The payload travels as JSON. Repeating a signal succeeds, but the
+   * same name with another payload fails with `Code.AlreadyExists`.
+   */
+  async signalJob(id: string, name: string, payload?: unknown, options: Pick<WaitOptions, "tenant" | "signal"> = {}): Promise<SignalJobResponse> {
+    return this.journals.signalJob({ id, name, payload: encodeSignal(payload), tenant: options.tenant }, { signal: options.signal });
+  }
+
+  /** Is like {@link signalJob}, for an execution of a recurring job or a workflow's step. */
+  async signalExecution(id: string, name: string, payload?: unknown, options: Pick<WaitOptions, "signal"> = {}): Promise<SignalExecutionResponse> {
+    return this.journals.signalExecution({ id, name, payload: encodeSignal(payload) }, options);
+  }
+
   /** Drops connections, and calls that are under way. */
   close(): void {
     this.#close();
   }
+}
+
+function encodeSignal(payload: unknown): Uint8Array {
+  const bytes = encodeJson(payload);
+  const change = findChange(payload, decodeJson(bytes), "payload");
+  if (change !== undefined) {
+    warnOfUsage(console, `a signal's ${change}; send plain JSON`);
+  }
+  return bytes;
 }
 
 /** Splits a list of addresses, `host:port` or URLs with commas between, into URLs without a slash at the end. */

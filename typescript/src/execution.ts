@@ -1,8 +1,13 @@
+import type { MessageInitShape } from "@bufbuild/protobuf";
 import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
 import { brand } from "./brand.js";
+import type { Journal } from "./durable/journal.js";
+import type { Child, OutcomeOf, SignalWaitOptions, Stored } from "./durable/types.js";
 import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
+import type { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
 import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import type { JobOptions, Kind } from "./kind.js";
 import { AttemptLog } from "./logs.js";
 import { unguarded, type GuardedLease } from "./platform.js";
 import type { Countdown } from "./timeout.js";
@@ -90,7 +95,16 @@ function parseItem<T>(bytes: Uint8Array, name: string): T {
   }
 }
 
-/** One delivery to a handler. */
+type PlainJob = MessageInitShape<typeof JobSpecSchema>;
+type ChildOptions = Omit<JobOptions, "id" | "tenant" | "uniqueKey" | "debounceKey" | "sequenceKey">;
+
+/**
+ * One delivery to a handler.
+ *
+ * `run`, `sleep`, `wait`, `waitAny`, `start`, `gather` and `first` are durable calls. Every attempt runs the handler from the top, and
+ * a call whose name is in the execution's journal returns the recorded outcome. A call that has to wait throws `Suspended`, which ends
+ * the attempt and frees its slot. Calls may be combined with `Promise.all`, but not raced.
+ */
 export class Execution {
   /** The same for all attempts. */
   readonly id: string;
@@ -142,6 +156,8 @@ export class Execution {
   /** @internal Whether the handler runs in a child that is killed if it does not end. */ isKillable = false;
   /** @internal */ listItems: (step: string, pageToken: string) => Promise<ListItemsResponse> = () =>
     Promise.reject(new TypeError("items: the execution does not come from a worker; in a test, use the server of /testing"));
+  /** @internal Is set by the first durable call. */ journal: Journal | undefined;
+  /** @internal Is set while a worker runs the handler. */ newJournal: (() => Journal) | undefined;
   /** When the attempt times out, on the clock of performance.now. */
   readonly #timeoutAt: number | undefined;
   readonly #lease: Lease;
@@ -219,6 +235,74 @@ export class Execution {
       }
       pageToken = page.nextPageToken;
     } while (pageToken);
+  }
+
+  /**
+   * Calls a function unless its result is recorded, and returns the stored result, which is JSON of at most 256 KiB. An error stores
+   * nothing. A crash before the result is stored repeats the function, so it receives a stable idempotency key, which `once` uses by
+   * default. The function must not make or await durable calls.
+   */
+  run<Result>(name: string, fn: (key: string) => Result): Promise<Stored<Awaited<Result>>> {
+    return this.#durable((journal) => journal.run(name, fn));
+  }
+
+  /** Suspends the handler until a time, or for so many milliseconds from the first attempt that gets here. */
+  sleep(name: string, until: Date | number): Promise<void> {
+    return this.#durable((journal) => journal.sleep(name, until));
+  }
+
+  /** Suspends the handler until it has a signal. Returns the signal's payload, true if it has none, or undefined at the timeout. */
+  wait<Payload = unknown>(signal: string, options: SignalWaitOptions<Payload> = {}): Promise<Payload | undefined> {
+    return this.#durable(async (journal) => (await journal.waitAny(signal, [signal], options))?.payload);
+  }
+
+  /** Is like `wait`, for the first of up to 100 signals. */
+  waitAny<Payload = unknown>(
+    name: string,
+    signals: readonly string[],
+    options: SignalWaitOptions<Payload> = {},
+  ): Promise<{ name: string; payload: Payload } | undefined> {
+    return this.#durable((journal) => journal.waitAny(name, signals, options));
+  }
+
+  /** Creates a child job once, which may be a workflow. It is cancelled if this job ends first, other than as a dead letter. */
+  start<Args, Result>(name: string, kind: Kind<Args, Result>, args: Args, options?: ChildOptions): Promise<Child<Result>>;
+  start<Result>(name: string, kind: Kind<void, Result>): Promise<Child<Result>>;
+  start(name: string, job: PlainJob): Promise<Child>;
+  start(name: string, what: Kind<unknown, unknown> | Kind<void, unknown> | PlainJob, args?: unknown, options?: ChildOptions): Promise<Child> {
+    return this.#durable((journal) =>
+      "job" in what
+        ? journal.start(name, what.job(args as never, options), (bytes) => what.decodeResult(bytes, `child "${name}"`, this.logger))
+        : journal.start(name, what),
+    );
+  }
+
+  /** Suspends the handler until all the children have ended, and returns their outcomes in order. A failed child does not throw. */
+  gather<Children extends readonly Child[] | []>(children: Children): Promise<{ -readonly [I in keyof Children]: OutcomeOf<Children[I]> }> {
+    return this.#durable((journal) => journal.outcomes(children, "gather"));
+  }
+
+  /** Suspends the handler until one of up to 100 children has ended, and returns its outcome, or undefined at the timeout. */
+  first<C extends Child>(name: string, children: readonly C[], options: { timeoutMs?: number } = {}): Promise<OutcomeOf<C> | undefined> {
+    return this.#durable((journal) => journal.first(name, children, options));
+  }
+
+  /** Whether a durable call has suspended the attempt. Middleware sees such an attempt return, and the job continues later. */
+  get isSuspended(): boolean {
+    return this.journal?.calls.isSuspended ?? false;
+  }
+
+  /** @internal */
+  openJournal(): Journal | undefined {
+    return (this.journal ??= this.newJournal?.());
+  }
+
+  #durable<T>(call: (journal: Journal) => Promise<unknown>): Promise<T> {
+    const journal = this.openJournal();
+    if (journal === undefined) {
+      return Promise.reject(new TypeError("a durable call needs an attempt that a worker is running; in a test, use the server of /testing"));
+    }
+    return journal.calls.begin(() => call(journal)) as Promise<T>;
   }
 
   /**

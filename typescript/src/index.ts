@@ -2,10 +2,11 @@
 export type { Token, TokenOptions } from "./auth.js";
 export { Carillon, type ConnectOptions } from "./client.js";
 export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
+export { ChildFailed, Suspended, type Child, type ChildOutcome, type SignalWaitOptions, type Stored } from "./durable/types.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 export type { StepItem } from "./execution.js";
-export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobOptions, type KindOptions } from "./kind.js";
+export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobHandle, type JobOptions, type KindOptions } from "./kind.js";
 export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";
 export { handlerHeader, route, type Route } from "./route.js";

@@ -1,6 +1,7 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
+import { Suspended } from "./durable/types.js";
 import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, Release, RetryAfter, Snooze, type Execution } from "./execution.js";
 import { truncated, unavailable } from "./result.js";
@@ -77,6 +78,9 @@ export function thrown(e: Execution, error: unknown, stopping: boolean, waitForU
 
 /** Takes the first of the errors that say what follows, also as a `cause`. */
 function read(e: Execution, error: unknown, stopping: boolean): CompleteItem {
+  if (error instanceof Suspended && e.isSuspended) {
+    return item(e, { case: "snoozed", value: { awaits: error.awaits, awaitsAll: error.awaitsAll } });
+  }
   const said = causes(error);
   const snooze = said.find((one) => one instanceof Snooze);
   if (snooze) {

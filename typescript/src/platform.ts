@@ -1,5 +1,6 @@
 /** What a worker needs from Node.js. The client carries it, so that the worker's modules also load in a browser. */
 import { createContextValues, type ContextValues } from "@connectrpc/connect";
+import type { DurableRuntime } from "./durable/calls.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import type { WaitObserver } from "./result-waits.js";
 
@@ -16,6 +17,7 @@ export interface BlockingLimits {
 
 /** Serves one run of a worker. */
 export interface Platform {
+  readonly durable?: DurableRuntime;
   /** Returns the context for a claim, whose leases are then kept while the event loop is blocked. */
   claimContext(): ContextValues;
   /** Takes charge of a lease of the latest claim. */

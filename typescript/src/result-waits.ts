@@ -13,7 +13,7 @@ export function currentWaitObserver(): WaitObserver | undefined {
 const warnAfterMs = 5000;
 const warning =
   "every slot is waiting for the result of another job, which this worker therefore cannot run; " +
-  "give those jobs their own queue and worker, or use a workflow";
+  "start those jobs as children with execution.start, which frees the slot, or give them their own queue and worker";
 
 /** Counts the waits of running handlers, and warns once each time that all slots have waited for a while. */
 export class ResultWaits {

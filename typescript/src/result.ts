@@ -32,7 +32,7 @@ brand({ ResultTruncated, ResultUnavailable });
 export function resultOf(execution: Execution): Uint8Array {
   const text = execution.resultText ?? execution.resultJson;
   const result = text === undefined ? execution.result : new TextEncoder().encode(text);
-  if (isMarked(result)) {
+  if (isTruncated(result)) {
     throw new ResultTruncated(`execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes or a proxy's limit`);
   }
   const reason = unavailableReason(result);
@@ -58,7 +58,7 @@ export function unavailableReason(result: Uint8Array): string | undefined {
   return text.startsWith(unavailablePrefix) && text.endsWith("]") && !text.includes("\n") ? text.slice(unavailablePrefix.length, -1) : undefined;
 }
 
-function isMarked(result: Uint8Array): boolean {
+export function isTruncated(result: Uint8Array): boolean {
   return originalSize(result) > 0 || (result.length > maxResultBytes - 4 && new TextDecoder().decode(result).endsWith(endMark));
 }
 

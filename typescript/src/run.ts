@@ -1,6 +1,9 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import { createContextValues, type ContextValues } from "@connectrpc/connect";
 import { Beats, interval } from "./beats.js";
+import { withDurableOutcome } from "./durable/calls.js";
+import { Journal } from "./durable/journal.js";
+import { JournalSender } from "./durable/sender.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted, TimedOut } from "./execution.js";
@@ -40,6 +43,7 @@ export class Run {
   readonly #home = { name: "" };
   readonly #beats: Beats;
   readonly #exchanger: Exchanger;
+  readonly #journals: JournalSender;
   readonly #logs: LogSender;
   readonly #outcomes: OutcomeLog;
   readonly #stuck: StuckHandlers;
@@ -72,6 +76,7 @@ export class Run {
       this.#freed();
     });
     this.#beats = new Beats(worker, this.#work.signal, (e, reason) => this.#interrupt(e, reason));
+    this.#journals = new JournalSender(worker.carillon, this.#work.signal, (e, reason) => this.#interrupt(e, reason));
     this.#logs = new LogSender(worker, this.#work.signal);
     this.#exchanger = new Exchanger(worker.carillon, (completion) => this.#complete(completion));
     this.#work.signal.addEventListener("abort", () => this.#flushing.forEach((wait) => wait.abort()));
@@ -215,6 +220,7 @@ export class Run {
     e.runEnded = this.#work.signal;
     e.listItems = (step, pageToken) =>
       this.#worker.carillon.steps.listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
+    e.newJournal = () => new Journal(e, this.#journals.storeFor(e), this.#platform.durable);
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
     e.beatBy = (at) => this.#beats.expedite(e, at);
@@ -329,7 +335,7 @@ export class Run {
     const observer = (change: number) => this.#handling.has(e) && this.#waits.change(e, change);
     let item: CompleteItem;
     try {
-      item = succeeded(e, await this.#platform.observe(observer, () => handler(e, signal)));
+      item = succeeded(e, await withDurableOutcome(e, () => this.#platform.observe(observer, () => handler(e, signal))));
     } catch (error) {
       const why = (signal.reason as Interrupted | undefined)?.why;
       const isTimeout = signal.reason instanceof TimedOut;

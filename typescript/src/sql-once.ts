@@ -15,7 +15,7 @@ import { warnOfUsage } from "./usage.js";
 export interface OnceOptions {
   /**
    * A business key such as `refund/42`, for which the function commits at most once whichever execution runs. It has 1 to 508 bytes,
-   * and is shared by all tenants and queues. Default: once for each execution.
+   * and is shared by all tenants and queues. Default: once for each execution, or inside `Execution.run` for each durable step.
    */
   key?: string;
   /**
@@ -78,8 +78,8 @@ function warnOfChange(execution: Execution, change: string | undefined): void {
   }
 }
 
-/** An attempt's calls without a key: those that have inserted a record and not failed, and the fingerprints of the records read. */
-const histories = new WeakMap<Execution, { writers: Set<OnceCall>; replayed: Set<string> }>();
+/** The calls without a key of an attempt or durable step: those that have inserted a record and not failed, and the fingerprints of the records read. */
+const histories = new WeakMap<object, { writers: Set<OnceCall>; replayed: Set<string> }>();
 
 /** Code that uses `yield` in place of `await`, so that it also runs on the synchronous drivers of SQLite. */
 type Steps<Result> = Generator<unknown, Result, unknown>;
@@ -106,15 +106,16 @@ export class OnceCall {
     private readonly execution: Execution,
     private readonly options: OnceOptions,
   ) {
-    const { key } = options;
+    const step = options.key === undefined ? execution.journal?.calls.currentStep() : undefined;
+    const { key = step?.key } = options;
     const [name, value, prefix] = key === undefined ? ["the execution's id", execution.id, ""] : ["the key", key, keyPrefix];
     if (!isKey(value, maxIdBytes - prefix.length)) {
       throw new NonRetryable(`once: ${name} must be 1 to ${maxIdBytes - prefix.length} bytes of UTF-8 without NUL characters`);
     }
     this.#record = [prefix + value, String(execution.fencingNumber)];
-    if (key === undefined) {
-      this.#history = histories.get(execution) ?? this.#history;
-      histories.set(execution, this.#history);
+    if (options.key === undefined) {
+      this.#history = histories.get(step ?? execution) ?? this.#history;
+      histories.set(step ?? execution, this.#history);
     }
   }
 

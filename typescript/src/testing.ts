@@ -128,6 +128,7 @@ export class TestServer {
    * Moves the virtual clock forward, from one due time to the next. At each, including the first and the last, it waits until no
    * execution is leased and none is ready in the workers' queues, except those blocked by a pause or a limit. A test can therefore
    * check results as soon as it returns. Even a job without a delay needs an advance of 1 ms.
+   * A job that sleeps or waits in a durable call does not delay it.
    *
    * The clock does not move while a handler runs, so no lease expires. For that, call `client.cluster.advanceClock`.
    */
@@ -218,14 +219,14 @@ export class TestServer {
     do {
       const page = await this.client.queues.listQueues({ countAll: true, allStates: true, pageSize: 1000, pageToken });
       for (const { name, paused, backlog } of page.queues) {
-        const { ready = 0n, running = 0n, retrying = 0n, waitingClaims = 0 } = backlog ?? {};
+        const { ready = 0n, running = 0n, retrying = 0n, suspended = 0n, waitingClaims = 0 } = backlog ?? {};
         if (running > 0n) {
           all.busy.push(`${running} running in queue ${name}`);
         }
         if (ready > 0n && served.has(name) && !paused && waitingClaims === 0) {
           all.busy.push(`${ready} ready in queue ${name}, which no worker is polling`);
         }
-        all.counts += `${name} ${ready} ${retrying}\n`;
+        all.counts += `${name} ${ready} ${retrying} ${suspended}\n`;
       }
       pageToken = page.nextPageToken;
     } while (pageToken !== "");

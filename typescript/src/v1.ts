@@ -13,6 +13,7 @@ export * from "./gen/carillon/v1/execution_service_pb.js";
 export * from "./gen/carillon/v1/explanation_pb.js";
 export * from "./gen/carillon/v1/job_pb.js";
 export * from "./gen/carillon/v1/job_service_pb.js";
+export * from "./gen/carillon/v1/journal_service_pb.js";
 export * from "./gen/carillon/v1/load_pb.js";
 export * from "./gen/carillon/v1/occurrence_pb.js";
 export * from "./gen/carillon/v1/options_pb.js";

@@ -1,7 +1,7 @@
 import { Release, type Execution } from "../execution.js";
 import { errorText } from "../outcome.js";
 import { currentWaitObserver, type WaitObserver } from "../result-waits.js";
-import { packError, unpackError, type Done, type FromChild } from "./protocol.js";
+import { packError, unpackError, type Done, type FromChild, type ServerCall } from "./protocol.js";
 import type { Spawn, Spawned } from "./spawn.js";
 
 /** Tests extend these, so that they do not depend on the machine's speed. */
@@ -13,6 +13,14 @@ export const timing = {
 };
 /** How long a child may take to load its module. */
 const loadMs = 60_000;
+
+async function callServer(e: Execution, call: ServerCall): Promise<unknown> {
+  if (call.method === "items") {
+    return e.listItems(call.step, call.pageToken);
+  }
+  const { store } = e.openJournal()!;
+  return call.method === "load" ? store.load() : store.record(call.name, call.entry);
+}
 
 /** The worker's handle on one process or thread. */
 export class Child {
@@ -129,10 +137,14 @@ export class Child {
         return this.#logger.warn(message.text);
       case "progress":
         return this.#job?.e.setProgress(message.progress);
-      case "items":
-        return this.#job?.e.listItems(message.step, message.pageToken)
-          .then((page) => ({ page }), (error) => ({ error: packError(error) }))
-          .then((response) => this.isAlive && this.#spawned.send({ carillon: "page", request: message.request, ...response }));
+      case "request":
+        return this.#job && callServer(this.#job.e, message.call)
+          .then((value) => ({ value }), (error) => ({ error: packError(error) }))
+          .then((response) => this.isAlive && this.#spawned.send({ carillon: "response", request: message.request, ...response }));
+      case "suspended":
+        return this.#job?.e.openJournal()?.calls.suspend(message.awaits, message.awaitsAll);
+      case "halted":
+        return this.#job?.e.openJournal()?.calls.halt(unpackError(message.error));
       case "wait":
         return this.#job?.observer?.(message.change);
     }

@@ -2,11 +2,15 @@
 import { format } from "node:util";
 import { parentPort, Worker } from "node:worker_threads";
 import type { Load } from "../bootstrap.js";
+import { withDurableOutcome } from "../durable/calls.js";
+import { Journal, type JournalStore } from "../durable/journal.js";
+import { nodeRuntime } from "../durable/runtime.js";
+import { Suspended } from "../durable/types.js";
 import { Execution } from "../execution.js";
 import { resultBytes } from "../outcome.js";
 import { observeWaits } from "../wait-context.js";
 import type { Handler } from "../worker.js";
-import { childKey, packError, unpackError, type Done, type FromChild, type ToChild } from "./protocol.js";
+import { childKey, packError, unpackError, type Done, type FromChild, type ServerCall, type ToChild } from "./protocol.js";
 
 declare const load: Load;
 
@@ -15,8 +19,8 @@ const orphanWatch = (parentPid: number) => `setInterval(() => process.ppid === $
 
 let handler: Handler;
 let current: Execution | undefined;
-/** Those who wait for a page of items, by the number of the request. The worker fetches it, since it has the credentials. */
-const awaitedPages = new Map<number, (response: ToChild & { carillon: "page" }) => void>();
+/** The callers that wait for the worker's responses, by the number of the request. */
+const callers = new Map<number, (response: ToChild & { carillon: "response" }) => void>();
 let requests = 0;
 
 function send(message: FromChild): void {
@@ -56,14 +60,17 @@ async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Prom
   const forward = (message: FromChild) => current === e && send(message);
   e.hasNews = () => forward({ carillon: "progress", progress: e.news! });
   e.logger = { warn: (...args: unknown[]) => send({ carillon: "warn", text: format(...args) }) };
-  e.listItems = (step, pageToken) =>
-    new Promise((resolve, reject) => {
+  const request = <T>(call: ServerCall) =>
+    new Promise<T>((resolve, reject) => {
       if (current !== e) {
-        throw new Error("items: the attempt has ended");
+        throw new Error(`${call.method}: the attempt has ended`);
       }
-      awaitedPages.set(++requests, ({ page, error }) => (error ? reject(unpackError(error)) : resolve(page!)));
-      send({ carillon: "items", request: requests, step, pageToken });
+      callers.set(++requests, ({ value, error }) => (error ? reject(unpackError(error)) : resolve(value as T)));
+      send({ carillon: "request", request: requests, call });
     });
+  const store: JournalStore = { load: () => request({ method: "load" }), record: (name, entry) => request({ method: "record", name, entry }) };
+  e.listItems = (step, pageToken) => request({ method: "items", step, pageToken });
+  e.newJournal = () => new Journal(e, store, nodeRuntime);
   if (capturesLogs) {
     e.log.onLines = () => {
       for (const { number, level, text } of e.log.unsent()) {
@@ -73,8 +80,16 @@ async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Prom
     };
   }
   try {
-    return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), () => handler(e, e.control.signal)));
+    const handle = () => withDurableOutcome(e, () => handler(e, e.control.signal));
+    return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), handle));
   } finally {
+    // The worker remembers it too, because its middleware may catch the error.
+    const halted = e.journal?.calls.halted;
+    if (halted instanceof Suspended) {
+      send({ carillon: "suspended", awaits: halted.awaits, awaitsAll: halted.awaitsAll });
+    } else if (halted) {
+      send({ carillon: "halted", error: packError(halted) });
+    }
     current = undefined;
   }
 }
@@ -98,9 +113,9 @@ async function respond(work: Promise<Uint8Array | undefined>, measuresMemory: bo
       return void respond(run(message), message.measuresMemory);
     case "abort":
       return current?.control.abort(unpackError(message.reason));
-    case "page":
-      awaitedPages.get(message.request)?.(message);
-      return awaitedPages.delete(message.request);
+    case "response":
+      callers.get(message.request)?.(message);
+      return callers.delete(message.request);
     case "exit":
       process.exit();
   }

@@ -1,8 +1,8 @@
 /** The messages between a worker and the process or thread that runs an isolated handler. */
+import type { NewEntry } from "../durable/journal.js";
 import { NeedsNewerWorker } from "../errors.js";
 import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../execution.js";
 import type { LogLevel } from "../gen/carillon/v1/execution_pb.js";
-import type { ListItemsResponse } from "../gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { causes, messageOf, traceOf } from "../outcome.js";
 
@@ -13,7 +13,7 @@ export type ToChild =
   | { carillon: "load"; url: string; parentPid: number; args: string[] }
   | { carillon: "run"; lease: Lease; capturesLogs: boolean; measuresMemory: boolean }
   | { carillon: "abort"; reason: PackedError[] }
-  | { carillon: "page"; request: number; page?: ListItemsResponse; error?: PackedError[] }
+  | { carillon: "response"; request: number; value?: unknown; error?: PackedError[] }
   | { carillon: "exit" };
 
 /** The response to "load" and to "run". */
@@ -24,6 +24,9 @@ export interface Done {
   memoryBytes?: number;
 }
 
+/** A call that the worker makes for a child, since it has the credentials. */
+export type ServerCall = { method: "items"; step: string; pageToken: string } | { method: "load" } | { method: "record"; name: string; entry: NewEntry };
+
 export type FromChild =
   | Done
   | { carillon: "started" }
@@ -31,7 +34,9 @@ export type FromChild =
   | { carillon: "log"; level: LogLevel; text: string }
   | { carillon: "warn"; text: string }
   | { carillon: "progress"; progress: Uint8Array }
-  | { carillon: "items"; request: number; step: string; pageToken: string }
+  | { carillon: "request"; request: number; call: ServerCall }
+  | { carillon: "suspended"; awaits: string[]; awaitsAll: boolean }
+  | { carillon: "halted"; error: PackedError[] }
   | { carillon: "wait"; change: 1 | -1 };
 
 /** The classes that survive the trip, subclasses first. */

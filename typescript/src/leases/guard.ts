@@ -1,6 +1,7 @@
 import { nextTick } from "node:process";
 import { setImmediate } from "node:timers/promises";
 import { createContextKey, createContextValues, type ContextValues } from "@connectrpc/connect";
+import { nodeRuntime } from "../durable/runtime.js";
 import type { CompleteItem, Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { unguarded, type GuardedLease, type Platform } from "../platform.js";
 import { observeWaits } from "../wait-context.js";
@@ -16,6 +17,7 @@ const sliceMs = 10;
 
 /** Connects one run of a worker to the lease thread. A run makes one claim at a time. */
 export class LeaseGuard implements Platform {
+  readonly durable = nodeRuntime;
   readonly observe = observeWaits;
   readonly run: number;
   readonly #thread: LeaseThread;

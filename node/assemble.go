@@ -286,7 +286,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		Config: replica.Config{
 			Store:           local.Store,
 			OpenMachine:     func(shard uint32, rows fsm.Reader) replica.Machine { return fsm.Open(shard, rows) },
-			Cache:           store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased),
+			Cache:           store.NewCache(n.cfg.RowCacheBytes, fsm.KindReady, fsm.KindLeased).WithTimerBudget(tuning.TimerCacheBytes(n.cfg.DueJobsBytes)),
 			LogBytes:        tuning.LogTailBytes,
 			ArchiveLogBytes: n.cfg.Archive.heldLogBytes(),
 			Logger:          n.logger,

@@ -18,8 +18,8 @@ type Cache struct {
 	// mu guards the rings and the shards' maps, because one shard's write can evict another's row.
 	mu           sync.Mutex
 	recent, kept ring
-	// lent is the part of the budget that the shards' timerPages use.
-	lent int64
+	// lent is the part of timerBudget that the shards' timerPages use.
+	lent, timerBudget int64
 }
 
 // ring is a circular list of rows in insertion order.
@@ -45,7 +45,7 @@ const cachedOverhead = 192
 // NewCache returns a cache of at most budget bytes for rows of the given kinds (the first byte of a row's key), or of all
 // if none is given. A budget of 0 caches nothing.
 func NewCache(budget int64, kinds ...byte) *Cache {
-	c := &Cache{budget: budget}
+	c := &Cache{budget: budget, timerBudget: budget / 2}
 	for _, kind := range kinds {
 		c.kinds[kind] = true
 	}
@@ -54,6 +54,13 @@ func NewCache(budget int64, kinds ...byte) *Cache {
 			c.kinds[kind] = true
 		}
 	}
+	return c
+}
+
+// WithTimerBudget sets the additional memory for the due timers of [Shard.ReadTimers], and returns c. The default is half of the
+// budget. Call it before the cache is used.
+func (c *Cache) WithTimerBudget(bytes int64) *Cache {
+	c.timerBudget = bytes
 	return c
 }
 
@@ -185,29 +192,28 @@ func (c *Cache) holdsAny(s span) bool {
 	return false
 }
 
-// lend adds n bytes, which may be negative, to what a shard has borrowed. It returns false if loans would exceed half of the budget.
+// lend adds n bytes, which may be negative, to what a shard has borrowed. It returns false if loans would exceed timerBudget.
 func (c *Cache) lend(borrowed *int64, n int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if n = max(n, -*borrowed); c.lent+n > c.budget/2 {
+	if n = max(n, -*borrowed); c.lent+n > c.timerBudget {
 		return false
 	}
 	c.lent += n
 	*borrowed += n
-	c.shrink()
 	return true
 }
 
 // takeBack ends a shard's loan.
-func (c *Cache) takeBack(borrowed *int64) { c.lend(borrowed, -c.budget) }
+func (c *Cache) takeBack(borrowed *int64) { c.lend(borrowed, -c.timerBudget) }
 
 // shrink enforces both size limits. A row evicted from the kept ring moves to the
 // ordinary one.
 func (c *Cache) shrink() {
-	for c.kept.bytes > (c.budget-c.lent)/2 {
+	for c.kept.bytes > c.budget/2 {
 		c.move(c.kept.oldest, false)
 	}
-	for c.recent.bytes+c.kept.bytes > c.budget-c.lent {
+	for c.recent.bytes+c.kept.bytes > c.budget {
 		c.remove(c.recent.unused())
 	}
 }

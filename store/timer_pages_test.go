@@ -69,7 +69,7 @@ func TestReadTimersChangesNoResult(t *testing.T) {
 
 func TestTimersThatArePickedOutOfOrderAreReadOnce(t *testing.T) {
 	const n, flows = 2000, 10
-	cache := store.NewCache(1<<20, fsm.KindReady)
+	cache := store.NewCache(1<<10, fsm.KindReady).WithTimerBudget(1 << 19)
 	shard, commit := shardWithTimers(t, cache, n)
 	for flow := range flows {
 		shard.ReadTimers(timerNumber(flow), timerNumber(n-flows+flow), n/flows)

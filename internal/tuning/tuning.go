@@ -60,3 +60,10 @@ func MaxTimers(bytes int64) int {
 	}
 	return int(min(max(bytes/perTimer, least), most))
 }
+
+// TimerCacheBytes returns the memory in which replicas keep the rows of due jobs, in addition to dueJobsBytes. It grows with the due set,
+// because every replica pays for a seek when a job that is not cached is picked.
+func TimerCacheBytes(dueJobsBytes int64) int64 {
+	const bytesPerTimer = 180
+	return int64(MaxTimers(dueJobsBytes)) * bytesPerTimer
+}

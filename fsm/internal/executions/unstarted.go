@@ -140,6 +140,6 @@ func (s *Store) withdraw(key []byte, e *storagev1.Execution) {
 	} else {
 		s.DropReady(key, false)
 	}
-	s.Journals.ExpireAt(e, s.Tx.Stamp) // it may have early signals
+	s.Journals.Discard(e)
 	s.Events.Emit(storagev1.EventType_EVENT_TYPE_CANCELLED, e)
 }

@@ -26,6 +26,14 @@ func (t *Table) expireAt(j *Journal, atMS int64) {
 	t.Expiry.Put(atMS, keys.ExpireJournal, keys.JournalRef(j.Key))
 }
 
+// Discard removes the early signals of a step that is withdrawn. That cannot wait for housekeeping, because a new step may get its id.
+func (t *Table) Discard(e *storagev1.Execution) {
+	if e.HasJournal {
+		key := keys.Journal(e)
+		t.Tx.DeleteRange(key, keys.PrefixEnd(key))
+	}
+}
+
 // DeferCancel leaves the remaining children of a stopped journal to housekeeping. None of them can start meanwhile.
 func (t *Table) DeferCancel(key []byte) {
 	t.Expiry.Put(t.Tx.Stamp, keys.ExpireJournal, keys.JournalRef(key))

@@ -72,20 +72,38 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 		if j.Triggered && s.Tx.Meta.Running > 0 {
 			s.cancelTriggeredRuns(id)
 		}
+		if j.Triggered && s.Tx.Meta.Suspended > 0 {
+			s.cancelTriggeredSuspensions(id)
+		}
 	}
 }
 
 // cancelTriggeredRuns cancels the running workflows that were triggered at the nominal time of id and block their job. No worker
-// reports on a run itself, so it must be found to be cancelled. Several can block only if they were adopted, which bounds the search.
+// reports on a run itself, so it must be found to be cancelled.
 func (s *Scheduler) cancelTriggeredRuns(id keys.Identity) {
-	id.Kind = storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER
-	start := keys.OfExecution(keys.KindHeld, &id)
-	held, _ := rows.Page(s.Tx, start, keys.PrefixEnd(start[:len(start)-1]), bound.MaxAdoptedExecutions) // with any discriminator
-	for _, row := range held {
+	for _, row := range s.triggeredAt(keys.KindHeld, id) {
 		if e := rows.ExecutionAt(s.Tx, row.Key); e.GetBlocks() && e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
 			s.Executions.Cancel(row.Key, e, "")
 		}
 	}
+}
+
+// cancelTriggeredSuspensions is cancelTriggeredRuns for suspended executions, which might otherwise block their job for ever.
+func (s *Scheduler) cancelTriggeredSuspensions(id keys.Identity) {
+	for _, row := range s.triggeredAt(keys.KindRetrying, id) {
+		if e, key := search.NewFinder(s.Tx, 0).Retrying(new(keys.MustIdentity(row.Key))); e.GetBlocks() && e.Suspension != nil {
+			s.Executions.Cancel(key, e, "")
+		}
+	}
+}
+
+// triggeredAt returns the rows of a kind whose executions were triggered at the nominal time of id. Several can block only if they
+// were adopted, which bounds the search.
+func (s *Scheduler) triggeredAt(kind byte, id keys.Identity) []rows.Row {
+	id.Kind = storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER
+	start := keys.OfExecution(kind, &id)
+	page, _ := rows.Page(s.Tx, start, keys.PrefixEnd(start[:len(start)-1]), bound.MaxAdoptedExecutions) // with any discriminator
+	return page
 }
 
 // ExecutionEnded updates e's job after the tracked execution e has ended.

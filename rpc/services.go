@@ -74,12 +74,13 @@ func newServices(b Backend, opts Options) *services {
 		lastSplit, lastAuto = opts.Splitter.Last, opts.Splitter.LastAutoSplit
 	}
 	logs := workers.LogIntake{Level: level, StorageFull: opts.StorageFull, Count: opts.CountLogLines}
+	jobService := &jobs.Service{
+		Shards: shards, Level: level, Admitter: b, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
+		KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
+	}
 	return &services{
 		level: level,
-		jobs: &jobs.Service{
-			Shards: shards, Level: level, Admitter: b, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
-			KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
-		},
+		jobs:  jobService,
 		executions: &executions.Service{
 			Shards: shards, Level: level, Tasks: b, Clock: b, MaxPayload: opts.MaxPayloadBytes, Events: eventLog, Stopping: opts.Stopping, Log: log,
 		},
@@ -88,11 +89,13 @@ func newServices(b Backend, opts Options) *services {
 			Counter: query.NewLoadCounter(b, opts.Calendar, query.DefaultLoadBudget),
 		},
 		schedules: &schedules.Service{Shards: b, Clock: b, Eval: eval},
-		workers:   &workers.Service{Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Logs: logs, Log: log},
-		queues:    &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
-		tenants:   &tenants.Service{Store: b, Usage: b, Clock: b},
-		pauses:    &pauses.Service{Store: b, Clock: b},
-		backlog:   &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
+		workers: &workers.Service{
+			Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Logs: logs, Level: level, Children: jobService, Log: log,
+		},
+		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
+		tenants: &tenants.Service{Store: b, Usage: b, Clock: b},
+		pauses:  &pauses.Service{Store: b, Clock: b},
+		backlog: &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
 		cluster: &cluster.Service{
 			Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit, LastAutoSplit: lastAuto, Regions: opts.Regions,
 		},
@@ -128,6 +131,9 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.executions.RequeueDeadLetters), transport.Unary(s.executions.PurgeDeadLetters),
 		transport.Unary(s.executions.GetExecutionLogs),
 		transport.Unary(s.executions.ListSteps),
+
+		transport.Unary(s.workers.RecordJournal), transport.Unary(s.workers.LoadJournal), transport.Unary(s.executions.GetJournal),
+		transport.Unary(s.executions.SignalExecution), transport.Unary(s.executions.SignalJob),
 
 		transport.Unary(s.backlog.RetryExecution), transport.Unary(s.backlog.CancelExecutions), transport.Unary(s.backlog.DeleteJobs),
 		transport.Unary(s.backlog.GroupDeadLetters),

@@ -138,6 +138,8 @@ type ShardStatus struct {
 	Members []ReplicaStatus
 	// These are the gauges of sequences and workflows; see carillonv1.Backlog.
 	Blocked, RunningWorkflows, StalledSequences uint64
+	// Suspended is the part of Retrying that sleeps or waits.
+	Suspended uint64
 }
 
 // ReplicaStatus is one replica of a shard as its leader sees it.

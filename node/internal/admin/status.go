@@ -176,7 +176,7 @@ func shardStatus(s *clusterv1.ShardStatus) backend.ShardStatus {
 		Established: s.GetEstablished(), Degraded: s.GetDegraded(), Applied: s.GetApplied(), Jobs: s.GetJobs(),
 		Waiting: s.GetWaiting(), Ready: s.GetReady(), Leased: s.GetLeased(), Retrying: s.GetRetrying(), Dead: s.GetDead(),
 		Held: s.GetHeld(), OldestWaitingMS: s.GetOldestWaitingMs(), Members: members(s),
-		Blocked: s.GetBlocked(), RunningWorkflows: s.GetRunningWorkflows(), StalledSequences: s.GetStalledSequences(),
+		Blocked: s.GetBlocked(), RunningWorkflows: s.GetRunningWorkflows(), StalledSequences: s.GetStalledSequences(), Suspended: s.GetSuspended(),
 	}
 }
 
@@ -246,7 +246,7 @@ func (st *Status) replicaStatus(s replica.Status, due backlog.Timers) (*clusterv
 		Applied: s.Applied, Jobs: meta.GetJobs(), Waiting: meta.GetWaiting(), Ready: meta.GetReady(), Leased: meta.GetLeased(),
 		Retrying: meta.GetRetrying(), Dead: meta.GetDead(), Held: meta.GetHeld(), ReplicaId: s.ReplicaID, Committed: s.Commit,
 		LastIndex: s.LogLast, Generation: s.Gen, ClockMs: meta.GetClockMs(),
-		Blocked: meta.GetBlocked(), RunningWorkflows: meta.GetRunning(), StalledSequences: meta.GetStalledSequences(),
+		Blocked: meta.GetBlocked(), RunningWorkflows: meta.GetRunning(), StalledSequences: meta.GetStalledSequences(), Suspended: meta.GetSuspended(),
 	}
 	stores := st.Placement.ReplicaStores(s)
 	for _, id := range voting(s.Conf) {

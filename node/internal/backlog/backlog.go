@@ -33,6 +33,7 @@ func (t Timers) CountAsReady(meta *storagev1.Meta) {
 	oneShots, retries := min(uint64(t.OneShots), meta.Waiting), min(uint64(t.Retries), meta.Retrying)
 	meta.Waiting -= oneShots
 	meta.Retrying -= retries
+	meta.Suspended = min(meta.Suspended, meta.Retrying) // t does not say which of the retries are sleeps that have ended
 	meta.Ready += oneShots + retries + uint64(t.Recurring)
 }
 

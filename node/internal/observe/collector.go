@@ -37,7 +37,10 @@ var metaGauges = []metaGauge{
 	gaugeOf("carillon_executions_waiting", "One-shot jobs that are not due yet.", (*storagev1.Meta).GetWaiting),
 	gaugeOf("carillon_executions_ready", "Executions waiting for a worker. Only a shard's leader counts deferred jobs as ready.", (*storagev1.Meta).GetReady),
 	gaugeOf("carillon_executions_leased", "Executions leased to workers.", (*storagev1.Meta).GetLeased),
-	gaugeOf("carillon_executions_retrying", "Executions waiting for their next attempt.", (*storagev1.Meta).GetRetrying),
+	gaugeOf("carillon_executions_retrying", "Executions waiting for their next attempt, except suspended ones.", func(m *storagev1.Meta) uint64 {
+		return m.GetRetrying() - min(m.GetRetrying(), m.GetSuspended())
+	}),
+	gaugeOf("carillon_executions_suspended", "Executions that sleep, or wait for a signal or a child.", (*storagev1.Meta).GetSuspended),
 	gaugeOf("carillon_executions_held", "Executions that are ready but whose job is paused.", (*storagev1.Meta).GetHeld),
 	gaugeOf("carillon_executions_blocked", "Executions that are due but wait for an earlier job of their sequence.", (*storagev1.Meta).GetBlocked),
 	gaugeOf("carillon_sequences_stalled", "Sequences whose first job is a dead letter.", (*storagev1.Meta).GetStalledSequences),

@@ -137,6 +137,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		Incarnation: e.Incarnation, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), Progress: e.Progress,
 		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
 		ReplacedBy: e.ReplacedBy, SequenceKey: e.Template.GetSequence().GetKey(), BlockedBy: e.BlockedBy,
+		HasJournal: e.HasJournal, ParentId: e.Parent.GetExecutionId(), ChildName: e.Parent.GetName(),
 	}
 	addWorkflow(out, e)
 	for _, a := range e.Attempts {
@@ -157,6 +158,9 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		out.NextTime = Time(e.NominalMs + e.OffsetMs)
 	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
 		out.NextTime = OptionalTime(e.ReadyMs)
+		if s := e.Suspension; s != nil { // without a deadline, its timer is only a placeholder
+			out.Suspension, out.NextTime = suspensionOf(s), OptionalTime(s.DeadlineMs)
+		}
 	case storagev1.ExecutionState_EXECUTION_STATE_LEASED:
 		out.Worker, out.Deadline = e.Worker, OptionalTime(e.DeadlineMs)
 		out.AttemptDeadline = OptionalTime(e.AttemptDeadlineMs)
@@ -191,6 +195,7 @@ func requeueOf(r *storagev1.Requeue) *carillonv1.Requeue {
 	return &carillonv1.Requeue{
 		Time: Time(r.AtMs), AfterAttempt: r.Attempt, By: r.By, RequestId: r.RequestId, FromQueue: r.FromQueue, ToQueue: r.ToQueue,
 		PayloadChanged: r.NewPayload, ContentTypeChanged: r.NewContentType, JobVersion: r.JobVersion, RepeatedSteps: r.RepeatedSteps,
+		Forgotten: r.Forgotten,
 	}
 }
 

@@ -52,6 +52,8 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 		found = append(found, in.workflow(e))
 	case isLeased(e) && in.Quarantine == nil:
 		found = append(found, running(e))
+	case e.Suspension != nil && !in.isDue(e) && atMS > in.NowMS:
+		found = append(found, in.suspended(e))
 	case !isLeased(e) && !in.isDue(e) && atMS > in.NowMS:
 		found = append(found, in.notReady(e).until(atMS))
 	case in.Quarantine != nil:

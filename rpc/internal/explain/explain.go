@@ -78,6 +78,7 @@ func Job(in *Input) []*v1.Explanation {
 			list = append(list, f.Explanation)
 		}
 	}
+	in.nameParent(list[0])
 	return list
 }
 
@@ -163,7 +164,8 @@ func (f finding) rank() v1.Reason {
 	switch {
 	case f.Blocking:
 		return 0
-	case f.Reason == v1.Reason_REASON_SEQUENCE, f.Reason == v1.Reason_REASON_WORKFLOW: // they describe the present
+	case f.Reason == v1.Reason_REASON_SEQUENCE, f.Reason == v1.Reason_REASON_WORKFLOW, f.Reason == v1.Reason_REASON_SLEEPING,
+		f.Reason == v1.Reason_REASON_SIGNAL, f.Reason == v1.Reason_REASON_CHILDREN: // they describe the present
 		return v1.Reason_REASON_RUNNING
 	}
 	return f.Reason

@@ -40,6 +40,9 @@ func headState(head fsm.OneShot) string {
 	case storagev1.ExecutionState_EXECUTION_STATE_LEASED, storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
 		return "is running"
 	case storagev1.ExecutionState_EXECUTION_STATE_RETRYING:
+		if e.Suspension != nil {
+			return describeSuspension(e.Suspension)
+		}
 		return "is waiting for its next attempt at " + timeText(e.ReadyMs)
 	case storagev1.ExecutionState_EXECUTION_STATE_DEAD:
 		return "is a dead letter"

@@ -105,6 +105,11 @@ func (c *Caller) reauthorize(ctx context.Context, check func(*scope) error) erro
 	if err := c.requireConfirmed(); err != nil {
 		return err
 	}
+	return c.authorizeFurther(ctx, check)
+}
+
+// authorizeFurther runs another check without changing what the call is recorded as being about.
+func (c *Caller) authorizeFurther(ctx context.Context, check func(*scope) error) error {
 	about := c.scope
 	defer func() { c.scope = about }()
 	return c.authorize(ctx, check)

@@ -44,6 +44,8 @@ func describeRequest(s *scope, req proto.Message) {
 		if r.SkipCleanup {
 			s.detail = "skip_cleanup=true"
 		}
+	case *v1.SignalJobRequest, *v1.SignalExecutionRequest:
+		s.detail = fmt.Sprintf("signal=%.128q", r.(interface{ GetName() string }).GetName())
 	case *v1.CreateQueueRequest:
 		s.detail = describeUpdate(nil, r.Queue)
 	case *v1.UpdateQueueRequest:

@@ -43,6 +43,8 @@ func (f *filter) response(res proto.Message) error {
 		return c.requireRead(res.Execution.Tenant, res.Execution.Queue)
 	case *carillonv1.GetExecutionLogsResponse:
 		return f.logs(res)
+	case *carillonv1.GetJournalResponse:
+		return f.journal(res.Entries)
 	case *carillonv1.ListStepsResponse:
 		return f.steps(res)
 	case *carillonv1.WaitJobResponse:

@@ -22,7 +22,8 @@ type Rule struct {
 	// category is that of the call's audit record, or 0 if it has none.
 	category access.Category
 	scope    scopeCheck
-	// IsReport marks heartbeats and completions. Their lease tokens authorize them, and exempt them from rate limits.
+	// IsReport marks heartbeats, completions and a worker's use of its journal. Their lease tokens authorize them, and exempt them from
+	// rate limits.
 	IsReport bool
 }
 

@@ -13,9 +13,10 @@ func needsNoFilter(res proto.Message) bool {
 	case *v1.CreateJobResponse, *v1.BatchCreateJobsResponse, *v1.TriggerJobResponse, *v1.BackfillJobResponse,
 		*v1.CancelBackfillResponse, *v1.HeartbeatResponse, *v1.HeartbeatExecutionResponse, *v1.CompleteResponse,
 		*v1.CompleteExecutionResponse, *v1.RequeueDeadLettersResponse, *v1.PurgeDeadLettersResponse, *v1.CancelExecutionsResponse,
-		*v1.DeleteJobsResponse, *v1.PreviewScheduleResponse, *v1.WhoAmIResponse, *v1.GetClockResponse:
+		*v1.DeleteJobsResponse, *v1.PreviewScheduleResponse, *v1.WhoAmIResponse, *v1.GetClockResponse, *v1.SignalExecutionResponse,
+		*v1.SignalJobResponse:
 	// The handler checks the lease that gives access.
-	case *v1.ListItemsResponse:
+	case *v1.ListItemsResponse, *v1.LoadJournalResponse, *v1.RecordJournalResponse:
 	// The handler checks each item.
 	case *v1.ReadEventsResponse, *v1.CreateEventConsumerResponse, *v1.GetEventConsumerResponse, *v1.ListEventConsumersResponse,
 		*v1.CommitEventConsumerResponse, *v1.ResetEventConsumerResponse, *v1.DeleteEventConsumerResponse, *v1.ListPauseRulesResponse,

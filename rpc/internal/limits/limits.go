@@ -154,3 +154,10 @@ const DefaultName = "default"
 
 // MaxVerified limits the shards in one VerifyCluster request. No cluster has more.
 const MaxVerified = 4096
+
+const (
+	// MaxJournalItems limits the items of a RecordJournal request, and the names that a snooze awaits.
+	MaxJournalItems = 1_000
+	// MaxForgotten limits the journal entries that a requeue removes. It must match the state machine's limit.
+	MaxForgotten = 100
+)

@@ -13,6 +13,8 @@ const (
 	// MaxChunkBytes limits the size of a chunk, so that no log entry takes long to apply. A larger item gets a chunk to
 	// itself.
 	MaxChunkBytes = 64 << 10
+	// RowBytes is the size to give an item for each row that it touches, so that its chunk stays within fsm.MaxBatch rows.
+	RowBytes = MaxChunkBytes/fsm.MaxBatch + 1
 	// maxProposals and MaxProposalsPerShard limit the chunks that one call has in flight.
 	maxProposals         = 64
 	MaxProposalsPerShard = 8
@@ -24,6 +26,8 @@ type ChunkKey struct {
 	Priority uint32
 	// Ordered items must be applied in the order of the batch, even if they fill several chunks.
 	Ordered bool
+	// ByRows separates the items whose sizes are based on RowBytes from smaller ones, which would exceed the rows that remain.
+	ByRows bool
 }
 
 // Chunk is a part of a batch that goes to one shard as one command.

@@ -85,7 +85,7 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 	}
 	facts, name, handle := rule.Facts, string(schema.Name()), m.call
 	m.schema, m.procedure, m.report = schema, fmt.Sprintf("/%s/%s", schema.Parent().FullName(), name), rule.IsReport
-	m.hintsLeader = slices.Contains([]protoreflect.Name{"JobService", "WorkerService", "ExchangeService"}, schema.Parent().Name())
+	m.hintsLeader = slices.Contains([]protoreflect.Name{"JobService", "WorkerService", "ExchangeService", "JournalService"}, schema.Parent().Name())
 	m.maxBytes = cmp.Or(facts.MaxRequestBytes, s.cfg.MaxPayloadBytes*3/2+1<<20)
 	if facts.Batch {
 		m.maxBytes = limits.MaxBatchBytes

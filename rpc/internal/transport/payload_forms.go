@@ -69,7 +69,22 @@ func formatPayloads(res any, format carillonv1.PayloadFormat) {
 			e.Result, e.ResultText, e.ResultJson = formsOf(e.Result, format)
 		}
 	}
+	entry := func(e *carillonv1.JournalEntry) {
+		if e != nil {
+			e.Result, e.ResultText, e.ResultJson = formsOf(e.Result, format)
+		}
+	}
 	switch res := res.(type) {
+	case *carillonv1.RecordJournalResponse:
+		for _, r := range res.Results {
+			entry(r.Entry)
+		}
+	case interface {
+		GetEntries() []*carillonv1.JournalEntry
+	}:
+		for _, e := range res.GetEntries() {
+			entry(e)
+		}
 	case *carillonv1.ExchangeResponse:
 		formatPayloads(res.Claim, format)
 	case *carillonv1.ClaimResponse:

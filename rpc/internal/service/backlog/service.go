@@ -44,10 +44,12 @@ func (s *Service) RetryExecution(ctx context.Context, req *carillonv1.RetryExecu
 		return nil, err
 	}
 	var found query.Retry
+	var suspension *storagev1.Suspension
 	err := propose.RetryIfMoved(func() (err error) {
 		if found, err = query.GetRetry(ctx, s.Shards, id, req.IdempotencyKey); err != nil || found.Key == nil {
 			return err
 		}
+		suspension = found.Row.Suspension
 		cmd := call.NewCommand(ctx)
 		cmd.RetryExecution = &storagev1.RetryExecution{ExecutionId: req.Id, IdempotencyKey: req.IdempotencyKey, Hint: found.Key}
 		if _, err = s.Shards.Propose(ctx, s.Shards.ShardOfExecution(id), cmd); err != nil {
@@ -58,6 +60,10 @@ func (s *Service) RetryExecution(ctx context.Context, req *carillonv1.RetryExecu
 	})
 	if err != nil {
 		return nil, err
+	}
+	if suspension != nil {
+		call.WarnOfState(ctx, "execution_suspended", "the handler was suspended at %q, and a retry does not end a sleep or a wait, so it "+
+			"will only wait again unless its code has changed; 'carillon jobs explain' shows what it waits for", suspension.Name)
 	}
 	if found.Paused {
 		call.WarnOfState(ctx, "execution_paused", "the execution is ready, but will not start while its job, queue or tenant is paused or a "+

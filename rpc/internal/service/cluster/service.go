@@ -197,7 +197,8 @@ func members(from []backend.ReplicaStatus, nameOfStore map[string]string) (list 
 
 func backlogOf(s *backend.ShardStatus) *carillonv1.Backlog {
 	return &carillonv1.Backlog{
-		Jobs: s.Jobs, Waiting: s.Waiting, Ready: s.Ready, Leased: s.Leased, Retrying: s.Retrying, Dead: s.Dead, Held: s.Held,
+		Jobs: s.Jobs, Waiting: s.Waiting, Ready: s.Ready, Leased: s.Leased, Dead: s.Dead, Held: s.Held,
+		Retrying: s.Retrying - min(s.Retrying, s.Suspended), Suspended: s.Suspended,
 		Blocked: s.Blocked, RunningWorkflows: s.RunningWorkflows, StalledSequences: s.StalledSequences,
 		OldestWaitingTime: convert.OptionalTime(s.OldestWaitingMS),
 	}
@@ -210,6 +211,7 @@ func addBacklog(sum, b *carillonv1.Backlog) {
 	sum.Ready += b.Ready
 	sum.Leased += b.Leased
 	sum.Retrying += b.Retrying
+	sum.Suspended += b.Suspended
 	sum.Dead += b.Dead
 	sum.Held += b.Held
 	sum.Blocked += b.Blocked

@@ -28,10 +28,11 @@ func (s *Service) RequeueDeadLetters(
 	v.Size("payload", len(req.Payload), s.MaxPayload)
 	v.Printable("content_type", req.GetContentType(), limits.MaxContentTypeBytes)
 	repeat := parseRepeatSteps(&v, req.RepeatSteps)
+	v.JournalNames("forget", req.Forget, limits.MaxForgotten)
 	task, err := s.deadLetters(ctx, v, storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, req, &storagev1.DeadLetterOrder{
 		Queue: req.ToQueue, HasPayload: req.Payload != nil, Payload: req.Payload,
 		HasContentType: req.ContentType != nil, ContentType: req.GetContentType(),
-		UseCurrentDefinition: req.UseCurrentDefinition, RepeatSteps: repeat,
+		UseCurrentDefinition: req.UseCurrentDefinition, RepeatSteps: repeat, Forget: slices.Compact(slices.Sorted(slices.Values(req.Forget))),
 	})
 	if err != nil {
 		return nil, err
@@ -82,10 +83,8 @@ func (s *Service) deadLetters(
 		}
 		selected.DeadGroup = group.Id
 	}
-	if redefines(order) {
-		if err := s.Level.RequireLevel(ctx, fsm.RedefineLevel, "a requeue with use_current_definition or repeat_steps"); err != nil {
-			return nil, err
-		}
+	if err := s.requireLevelForOrder(ctx, order); err != nil {
+		return nil, err
 	}
 	if sequence := req.GetSequence(); sequence != nil {
 		if err := s.Level.RequireLevel(ctx, fsm.OrderedRequeueLevel, "selecting dead letters by sequence key"); err != nil {
@@ -125,7 +124,8 @@ func (s *Service) deadLetters(
 	}
 	warnOfNotes(ctx, progress.Notes) // first, because only one warning of each code is sent, and these are more specific
 	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job, "+
-		"is in a draining queue, or is part of a sequence or workflow and cannot take the change; requeue one by its id to see which")
+		"is in a draining queue, or is part of a sequence or workflow and cannot take the change, or lacks a journal entry to forget; "+
+		"requeue one by its id to see which")
 	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || selected.DeadGroup != "",
@@ -135,6 +135,16 @@ func (s *Service) deadLetters(
 		return nil, err
 	}
 	return task, nil
+}
+
+func (s *Service) requireLevelForOrder(ctx context.Context, order *storagev1.DeadLetterOrder) error {
+	switch {
+	case len(order.Forget) > 0:
+		return s.Level.RequireLevel(ctx, fsm.JournalLevel, "a requeue with forget")
+	case redefines(order):
+		return s.Level.RequireLevel(ctx, fsm.RedefineLevel, "a requeue with use_current_definition or repeat_steps")
+	}
+	return nil
 }
 
 func warnNotRequeued(ctx context.Context, count uint64, why string) {
@@ -173,6 +183,7 @@ func (s *Service) deadLettersByID(
 	// The command carries the payload once, but the state machine writes it for every id. Scale the item size so that a full
 	// chunk writes at most fsm.MaxRequeuedBytes.
 	written := len(order.Payload) / (fsm.MaxRequeuedBytes / propose.MaxChunkBytes)
+	written += len(order.Forget) * propose.RowBytes
 	if redefines(order) {
 		written += propose.MaxChunkBytes / maxRedefinedPerCommand
 	}

@@ -1,4 +1,5 @@
 // Package executions implements ExecutionService: it reads and cancels executions, and requeues or purges dead letters.
+// It also has the calls of JournalService that read journals and send signals.
 package executions
 
 import (

@@ -147,6 +147,13 @@ func (c *completion) succeeded(result []byte) {
 func (c *completion) snoozed(v *validate.Violations, s *carillonv1.Snoozed, nowMS int64) {
 	c.cmd.Outcome = storagev1.Outcome_OUTCOME_SNOOZED
 	switch {
+	case len(s.Awaits) > 0 && (s.Until != nil || s.Delay != nil):
+		v.Add("snoozed.awaits", "must not be given together with until or delay")
+	case len(s.Awaits) > 0:
+		v.JournalNames("snoozed.awaits", s.Awaits, limits.MaxJournalItems)
+		c.cmd.Awaits, c.cmd.AwaitsAll = s.Awaits, s.AwaitsAll
+	case s.AwaitsAll:
+		v.Add("snoozed.awaits_all", "needs awaits")
 	case s.Until != nil && s.Delay != nil:
 		v.Add("snoozed.delay", "must not be given together with until")
 	case s.Until != nil:
@@ -154,7 +161,7 @@ func (c *completion) snoozed(v *validate.Violations, s *carillonv1.Snoozed, nowM
 	case s.Delay != nil:
 		c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = v.Duration("snoozed.delay", s.Delay, 0, 0, limits.Horizon), true
 	default:
-		v.Add("snoozed.until", "is required unless delay is set")
+		v.Add("snoozed.until", "is required unless delay or awaits is set")
 	}
 }
 
@@ -163,6 +170,9 @@ func (c *completion) snoozed(v *validate.Violations, s *carillonv1.Snoozed, nowM
 func (s *Service) proposeCompletions(ctx context.Context, all []completion) {
 	pending := make([]*completion, 0, len(all))
 	for i := range all {
+		if all[i].err == nil && len(all[i].cmd.Awaits) > 0 {
+			all[i].err = s.Level.RequireLevel(ctx, fsm.JournalLevel, "snoozed.awaits")
+		}
 		if all[i].err == nil {
 			pending = append(pending, &all[i])
 		}
@@ -184,7 +194,12 @@ func (s *Service) proposeCompletions(ctx context.Context, all []completion) {
 // proposeOnce proposes each completion once and returns those that need a hint.
 func (s *Service) proposeOnce(ctx context.Context, pending []*completion) (moved []*completion) {
 	parts := propose.Chunks(len(pending), func(i int) (propose.ChunkKey, int, bool) {
-		return propose.ChunkKey{Shard: pending[i].shard}, chunkSize(pending[i].cmd.SizeVT(), pending[i].cmd.Logs), true
+		c := pending[i].cmd
+		key, size := propose.ChunkKey{Shard: pending[i].shard, ByRows: len(c.Awaits) > 0}, chunkSize(c.SizeVT(), c.Logs)
+		if key.ByRows {
+			size += (1 + len(c.Awaits)) * propose.RowBytes
+		}
+		return key, size, true
 	})
 	s.Shards.ProposeChunks(ctx, parts, func(c *propose.Chunk) *storagev1.Command {
 		cmd := call.NewCommand(ctx)

@@ -1,4 +1,5 @@
-// Package workers implements WorkerService and ExchangeService: claims, heartbeats and completions.
+// Package workers implements WorkerService and ExchangeService: claims, heartbeats and completions. It also has the
+// calls of StepService and JournalService that a lease token authorizes.
 package workers
 
 import (
@@ -39,9 +40,11 @@ type Service struct {
 	// Claims is updated here and read by queues.Service.
 	Claims *roster.ClaimsWaiting
 	// Roster is updated here and read by activity.Service.
-	Roster *roster.Table
-	Logs   LogIntake
-	Log    *slog.Logger
+	Roster   *roster.Table
+	Logs     LogIntake
+	Level    *propose.LevelGate
+	Children ChildPreparer
+	Log      *slog.Logger
 }
 
 // claim tracks a claim from validation to its response.
@@ -203,7 +206,7 @@ func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload 
 		Deadline: convert.Time(e.DeadlineMs), LeaseLength: convert.Duration(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: convert.Map(t.GetHeaders()), Priority: t.GetPriority(),
 		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(fsm.BackoffMS(e)),
-		AttemptTimeout: s.attemptTimeLeft(e),
+		AttemptTimeout: s.attemptTimeLeft(e), HasJournal: e.HasJournal,
 	}
 }
 

@@ -1,0 +1,95 @@
+package executions
+
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
+	"github.com/carillon-scheduler/carillon/internal/shellword"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
+)
+
+// GetJournal implements JournalService.
+func (s *Service) GetJournal(ctx context.Context, req *carillonv1.GetJournalRequest) (*carillonv1.GetJournalResponse, error) {
+	var v validate.Violations
+	id := v.Execution("id", req.Id)
+	paging := query.Paging{Token: req.PageToken, Limit: v.PageSize(req.PageSize)}
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	page, next, err := query.GetJournal(ctx, s.Shards, id, paging)
+	if err != nil {
+		return nil, explainMissing(ctx, req.Id, err)
+	}
+	guard.CallerOf(ctx).NoteQueue(req.Id, page.Execution.Template.GetQueue())
+	return &carillonv1.GetJournalResponse{
+		Entries: convert.JournalEntries(page.Entries), NextPageToken: next, TotalEntries: page.Total, PendingChildren: page.PendingChildren,
+	}, nil
+}
+
+// SignalExecution implements JournalService.
+func (s *Service) SignalExecution(ctx context.Context, req *carillonv1.SignalExecutionRequest) (*carillonv1.SignalExecutionResponse, error) {
+	var v validate.Violations
+	id, payload := v.Execution("id", req.Id), v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson)
+	res, err := s.signal(ctx, &v, req.Name, payload, func() (query.Execution, error) { return query.FindRecipient(ctx, s.Shards, id) })
+	return res, explainMissing(ctx, req.Id, err)
+}
+
+// SignalJob implements JournalService.
+func (s *Service) SignalJob(ctx context.Context, req *carillonv1.SignalJobRequest) (*carillonv1.SignalJobResponse, error) {
+	var v validate.Violations
+	job, payload := v.Job(req.Id, req.Tenant).Key(), v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson)
+	res, err := s.signal(ctx, &v, req.Name, payload, func() (query.Execution, error) { return query.FindJobRecipient(ctx, s.Shards, job) })
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.SignalJobResponse{ExecutionId: res.ExecutionId, CreateTime: res.CreateTime}, nil
+}
+
+// signal sends a signal to the execution that find returns. v has the violations that were already found in the request.
+func (s *Service) signal(
+	ctx context.Context, v *validate.Violations, name string, payload []byte, find func() (query.Execution, error),
+) (res *carillonv1.SignalExecutionResponse, err error) {
+	v.JournalName("name", name)
+	v.Size("payload", len(payload), limits.MaxResultBytes)
+	if err := v.Err(); err != nil {
+		return nil, err
+	}
+	err = propose.RetryIfMoved(func() error {
+		found, err := find()
+		if err == nil {
+			err = guard.CallerOf(ctx).AuthorizeSignal(ctx, found.Row)
+		}
+		if err != nil {
+			return err
+		}
+		id, cmd := fsm.ExecutionID(found.Row), call.NewCommand(ctx)
+		cmd.Signal = &storagev1.Signal{ExecutionId: id, Hint: found.Key, Name: name, Payload: payload}
+		items, err := s.Shards.ProposeItems(ctx, s.Shards.ShardOf(found.Row.Tenant, found.Row.JobId), cmd, 1)
+		if err != nil {
+			return err
+		}
+		if items[0].State == storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+			warnOfDeadRecipient(ctx, found.Row)
+		}
+		res = &carillonv1.SignalExecutionResponse{ExecutionId: id, CreateTime: convert.Time(items[0].CreatedMS)}
+		return nil
+	})
+	return res, err
+}
+
+func warnOfDeadRecipient(ctx context.Context, e *storagev1.Execution) {
+	what, id := "is a dead letter", fsm.ExecutionID(e)
+	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
+		what, id = "is a step that has failed", fsm.RunID(e)
+	}
+	call.WarnOfState(ctx, "execution_dead", "the signal is stored, but the execution %s, so its handler receives it only after a requeue: "+
+		"carillon dead-letters requeue %s", what, shellword.Argument(id))
+}

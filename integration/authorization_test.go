@@ -78,6 +78,12 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListItems":          {`{"id":"DEAD",` + acmeLease + `,"step":"a"}`, asWorker + andStranger},
 	"CompleteExecution":  {`{"id":"DEAD",` + acmeLease + `,"released":{}}`, asWorker + andStranger},
 
+	"RecordJournal":   {`{"items":[{"executionId":"DEAD",` + acmeLease + `,"name":"a","run":{}}]}`, asWorker + andStranger},
+	"LoadJournal":     {`{"id":"DEAD",` + acmeLease + `}`, asWorker + andStranger},
+	"GetJournal":      {`{"id":"DEAD"}`, asViewer},
+	"SignalExecution": {`{"id":"DEAD","name":"a"}`, asProducer},
+	"SignalJob":       {`{"tenant":"acme","id":"failed","name":"a"}`, asProducer},
+
 	"GetExecution":       {`{"id":"DEAD"}`, asViewer},
 	"GetExecutionLogs":   {`{"id":"DEAD"}`, ""}, // also needs permission to read payloads
 	"ListSteps":          {`{"id":"DEAD"}`, asViewer},

@@ -25,7 +25,7 @@ func (p *piggybacked) take() (proposals []Proposal) {
 // Piggyback proposes commands that are not urgent, such as the completions of an idle worker. If timers will fire within
 // a tick, or a job to run now has arrived within Config.Tick, the commands wait for at most a tick for the next entries, and
 // share their messages and syncs. Otherwise they are proposed at once. They never wait in a shard where they could free the permit of
-// a limit, or if a workflow or a sequence is waiting for them.
+// a limit, or if a workflow, a sequence or a parent is waiting for them.
 func (d *Dispatcher) Piggyback(proposals []Proposal) {
 	if !d.holdForTick(proposals, d.host.Now()) {
 		d.host.ProposeAll(proposals)

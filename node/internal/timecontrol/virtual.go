@@ -84,7 +84,7 @@ func (v *Virtual) Clock(ctx context.Context) (backend.ClockStatus, error) {
 		status.NextDueMS = at
 	}
 	timers, err := readShards(ctx, v.Gateway, func(r fsm.Reader) int64 {
-		if at, ok := fsm.FirstTimer(r); ok && !fsm.InQuarantine(r) {
+		if at, ok := fsm.FirstTimer(withoutEndlessWaits{r}); ok && !fsm.InQuarantine(r) {
 			return at
 		}
 		return math.MaxInt64
@@ -98,6 +98,19 @@ func (v *Virtual) Clock(ctx context.Context) (backend.ClockStatus, error) {
 		}
 	}
 	return status, nil
+}
+
+// withoutEndlessWaits hides the timers that hold executions whose waits have no deadline. Nothing is due at their time, so a caller
+// that advances to the next due time must not jump a century ahead.
+type withoutEndlessWaits struct{ fsm.Reader }
+
+func (r withoutEndlessWaits) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	r.Reader.Scan(start, end, func(key, value []byte) bool {
+		var e storagev1.Execution
+		t, err := fsm.DecodeTimer(key, value) // fn reports a corrupt row
+		isSuspended := err == nil && t.Kind == fsm.TimerRetry && e.UnmarshalVTUnsafe(value) == nil && e.Suspension != nil
+		return isSuspended && e.Suspension.DeadlineMs == 0 || fn(key, value)
+	})
 }
 
 // AdvanceClock moves a virtual clock towards goal. It stops early when ctx's deadline is near or after maxAdvanceDuration. The result

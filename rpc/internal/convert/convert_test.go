@@ -18,6 +18,8 @@ func TestEnumsAgree(t *testing.T) {
 		"overlap":  {storagev1.Overlap_name, carillonv1.Overlap_name},
 		"when":     {storagev1.StepCondition_name, carillonv1.StepCondition_name},
 		"step":     {storagev1.StepState_name, carillonv1.StepState_name},
+		"entry":    {storagev1.JournalKind_name, carillonv1.JournalKind_name},
+		"journal":  {storagev1.JournalState_name, carillonv1.JournalState_name},
 	} {
 		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
 			t.Errorf("%s: records have %v, the API has %v", name, pair[0], pair[1])

@@ -113,7 +113,7 @@ func (sh *Shard) Add(e *storagev1.Execution) {
 	}
 	sh.claims[e.ClaimId] = slices.Insert(list, at, e.Fencing)
 	sh.leases++
-	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || e.Template.GetSequence() != nil {
+	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || e.Template.GetSequence() != nil || e.Parent != nil {
 		sh.awaited[e.Fencing] = true
 	}
 	sh.permits.CountRunning(e.Template.GetQueue(), e.Tenant, e.Template.GetFairnessKey(), 1)

@@ -98,6 +98,9 @@ func jobList(name string, f fsm.JobFilter) shard.List {
 func executionList(name string, f fsm.ExecutionFilter, labels []fsm.LabelFilter) shard.List {
 	name += f.DeadGroup + ifSet("since", f.FinishedSinceMS) + ifSet("before", f.FinishedBeforeMS) + ifSet("handler", f.Handler) +
 		ifSet("sequence", f.SequenceKey)
+	if f.Suspended != nil {
+		name += fmt.Sprint(" suspended=", *f.Suspended)
+	}
 	return labelledList(labels, name, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
 		decimal(f.DeadBeforeMS), f.ErrorContains)
 }

@@ -20,7 +20,7 @@ const (
 	// countLifetime is how long a larger count is reused.
 	countLifetime = 3 * time.Second
 	// countedStates is the number of states that are counted by queue.
-	countedStates = fsm.CountedStalled + 1
+	countedStates = fsm.CountedSuspended + 1
 )
 
 // These limits apply to each state in each shard. shard.Budget raises the capped number of executions.
@@ -29,7 +29,7 @@ var (
 	exactCount  = fsm.CountLimits{Executions: math.MaxInt, Bytes: math.MaxInt, Queues: 100_000}
 )
 
-// QueueCounts holds the ready, running, retrying, blocked and dead executions per queue, summed over the shards.
+// QueueCounts holds the ready, running, retrying, suspended, blocked and dead executions per queue, summed over the shards.
 type QueueCounts struct {
 	// Until is the last name up to which the ready executions were counted, or empty if they were for all names.
 	Until string
@@ -81,7 +81,7 @@ func (c *QueueCounts) InUse(allStates bool) []string {
 	return names
 }
 
-// Incomplete reports whether some deferred, running, retrying, blocked or dead executions were not counted.
+// Incomplete reports whether some deferred, running, retrying, suspended, blocked or dead executions were not counted.
 func (c *QueueCounts) Incomplete() bool { return c.moreDeferred || c.more != [countedStates]bool{} }
 
 // Backlog returns the counts of one queue.
@@ -90,7 +90,10 @@ func (c *QueueCounts) Backlog(queue string) *carillonv1.QueueBacklog {
 	b.ReadyIsMore = b.ReadyIsMore || c.moreDeferred
 	b.Running, b.RunningIsMore = n[fsm.CountedRunning], c.more[fsm.CountedRunning]
 	b.Retrying, b.RetryingIsMore = n[fsm.CountedRetrying], c.more[fsm.CountedRetrying]
-	b.Retrying -= min(b.Retrying, c.ready[queue].retries)
+	b.Suspended, b.SuspendedIsMore = n[fsm.CountedSuspended], c.more[fsm.CountedSuspended]
+	due := c.ready[queue].retries // they are counted as ready, and may be sleeps that have ended
+	b.Suspended -= min(b.Suspended, due-min(due, b.Retrying))
+	b.Retrying -= min(b.Retrying, due)
 	b.Dead, b.DeadIsMore = n[fsm.CountedDead], c.more[fsm.CountedDead]
 	b.Blocked, b.BlockedIsMore = n[fsm.CountedBlocked], c.more[fsm.CountedBlocked]
 	b.StalledSequences, b.StalledSequencesIsMore = n[fsm.CountedStalled], c.more[fsm.CountedStalled]

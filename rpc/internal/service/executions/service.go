@@ -145,7 +145,7 @@ func (s *Service) ListExecutions(
 		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
 		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
 		DeadBeforeMS: before, ErrorContains: req.ErrorContains, DeadGroup: req.DeadGroup, SequenceKey: req.SequenceKey,
-		FinishedSinceMS: finishedSince, FinishedBeforeMS: finishedBefore, Handler: req.Handler,
+		FinishedSinceMS: finishedSince, FinishedBeforeMS: finishedBefore, Handler: req.Handler, Suspended: req.Suspended,
 	}
 	if filter.Tenant == "" {
 		filter.Tenant = limits.DefaultName

@@ -70,7 +70,7 @@ func (s *Service) GetQuarantine(ctx context.Context, req *carillonv1.GetQuaranti
 		return nil, err
 	}
 	q.Until, res.Total, res.UnfinishedTasks = convert.Time(untilMS), dueWorkOf("", &preview.Total), preview.Tasks
-	res.QueuesIncomplete, res.JobsIncomplete = preview.QueuesIncomplete, preview.JobsIncomplete
+	res.QueuesIncomplete, res.JobsIncomplete, res.Suspended = preview.QueuesIncomplete, preview.JobsIncomplete, preview.Suspended
 	for _, name := range slices.Sorted(maps.Keys(preview.Queues)) {
 		res.Queues = append(res.Queues, dueWorkOf(name, preview.Queues[name]))
 	}

@@ -22,6 +22,8 @@ func hasUnavailableItem(res any) bool {
 		return slices.ContainsFunc(res.GetResults(), isUnavailable)
 	case *carillonv1.ExchangeResponse:
 		return slices.ContainsFunc(res.GetResults(), isUnavailable)
+	case *carillonv1.RecordJournalResponse:
+		return slices.ContainsFunc(res.GetResults(), isUnavailable)
 	case *carillonv1.CompleteResponse:
 		return slices.ContainsFunc(res.GetResults(), isUnavailable)
 	}

@@ -48,6 +48,12 @@
 // It builds on [Handle], which makes a handler with typed payloads, and [Mux], which
 // routes several kinds of job in one queue.
 //
+// # Durable steps
+//
+// With package [github.com/carillon-scheduler/carillon/client/durable], a handler keeps
+// the results of its steps, and sleeps or waits for signals and child jobs without
+// holding a worker.
+//
 // # Retries and idempotency keys
 //
 // The client retries a call with exponential backoff while the cluster is unavailable,

@@ -3,6 +3,7 @@ package client_test
 import (
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +15,8 @@ import (
 
 // Workers make these calls themselves.
 const workers = "carillon.v1.WorkerService"
+
+var workerCalls = []string{"Exchange", "ListItems", "LoadJournal", "RecordJournal"}
 
 func TestEveryCallOfTheAPIIsAMethodAndInTheDocs(t *testing.T) {
 	body, err := os.ReadFile("../docs/guides/go-client.md")
@@ -27,7 +30,7 @@ func TestEveryCallOfTheAPIIsAMethodAndInTheDocs(t *testing.T) {
 			for j := range service.Methods().Len() {
 				name := string(service.Methods().Get(j).Name())
 				calls++
-				if _, ok := reflect.TypeFor[*client.Client]().MethodByName(name); !ok && service.FullName() != workers && name != "Exchange" && name != "ListItems" {
+				if _, ok := reflect.TypeFor[*client.Client]().MethodByName(name); !ok && service.FullName() != workers && !slices.Contains(workerCalls, name) {
 					t.Errorf("%s is no method of the client", name)
 				}
 				if !strings.Contains(string(body), "`"+name+"`") {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/internal/jobheader"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -93,7 +94,8 @@ type Execution struct {
 	// the timers that enforce it. Both are zero without an attempt timeout.
 	attemptDeadline time.Time
 	stopTimers      func()
-	// cancel cancels the handler's context.
+	// ctx is the handler's context, and cancel cancels it.
+	ctx    context.Context
 	cancel context.CancelCauseFunc
 	// beatBy brings the next heartbeat forward. It is nil without an attempt timeout.
 	beatBy func(time.Time)
@@ -104,6 +106,9 @@ type Execution struct {
 	client *Client
 	// log is nil unless the worker captures logs.
 	log *capture.Log
+	// hasJournal is whether there were entries when the attempt began.
+	hasJournal bool
+	journal    journal.Attempt
 
 	mu       sync.Mutex
 	deadline time.Time
@@ -130,7 +135,7 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Headers: l.GetHeaders(), Priority: l.GetPriority(), Kind: l.GetKind(), JobVersion: l.GetJobVersion(),
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
 		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
-		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease),
+		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease), hasJournal: l.GetHasJournal(),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
 		e.attemptDeadline = now.Add(e.AttemptTimeout)
@@ -307,27 +312,38 @@ type snoozed struct {
 	// until is the time of the next attempt. If it is zero, delay applies.
 	until time.Time
 	delay time.Duration
+	// awaits, if not empty, replaces both: it names the journal entries of a suspension.
+	awaits    []string
+	awaitsAll bool
 }
 
+func (s *snoozed) Is(target error) bool { return target == journal.ErrSuspended && len(s.awaits) > 0 }
+
 func (s *snoozed) Error() string {
+	if len(s.awaits) > 0 {
+		return journal.ErrSuspended.Error()
+	}
 	if s.until.IsZero() {
 		return "snoozed for " + s.delay.String()
 	}
 	return "snoozed until " + s.until.UTC().Format(time.RFC3339Nano)
 }
 
-// isFailure reports whether a handler's error fails the attempt. Nil, a snooze and a
-// release do not.
+// isFailure reports whether a handler's error fails the attempt. Nil, a snooze, a
+// suspension and a release do not.
 func isFailure(err error) bool {
 	var (
 		snooze *snoozed
 		back   *released
 	)
-	return err != nil && !errors.As(err, &snooze) && !errors.As(err, &back)
+	return err != nil && !errors.As(err, &snooze) && !errors.As(err, &back) && !errors.Is(err, journal.ErrSuspended)
 }
 
 // message converts the snooze to its protobuf message.
 func (s *snoozed) message() *carillonv1.Snoozed {
+	if len(s.awaits) > 0 {
+		return &carillonv1.Snoozed{Awaits: s.awaits, AwaitsAll: s.awaitsAll}
+	}
 	// The server rejects times up to 1970. Send those as a zero delay, which means
 	// immediately.
 	if !s.until.After(time.Unix(0, 0)) {

@@ -4,14 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"mime"
 	"reflect"
-	"strings"
 
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-
-	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
+	"github.com/carillon-scheduler/carillon/client/internal/values"
 	"github.com/carillon-scheduler/carillon/internal/jobheader"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
@@ -43,7 +38,7 @@ func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, e
 		return nil
 	}
 	return func(ctx context.Context, e *Execution) ([]byte, error) {
-		payload, unknown, err := decodePayload[T](e)
+		payload, unknown, err := values.Decode[T](e.Payload, e.ContentType)
 		if unknown != nil && e.Step == "" { // a step often needs only a part of its workflow's payload
 			err = checkUnknownField(ctx, unknown)
 		}
@@ -54,66 +49,13 @@ func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, e
 		if err != nil {
 			return nil, err
 		}
-		encoded, err := encodeResult(e, result)
+		encoded, err := values.Encode(result, e.ContentType)
 		if err != nil {
 			Logger(ctx).Warn("the job succeeded, but its result is unavailable", "error", err)
 			return truncate.Unavailable(fmt.Sprintf("encode result of %s: %v", reflect.TypeFor[R](), err)), nil
 		}
 		return encoded, nil
 	}
-}
-
-// decodePayload returns in unknown the first JSON field that it has ignored.
-func decodePayload[T any](e *Execution) (payload T, unknown, err error) {
-	switch p := any(&payload).(type) {
-	case *[]byte:
-		*p = e.Payload
-		return payload, nil, nil
-	case *struct{}:
-		if len(e.Payload) == 0 {
-			return payload, nil, nil
-		}
-	case *proto.Message:
-		return payload, nil, fmt.Errorf("the payload type must be a concrete message type, not proto.Message")
-	}
-	if message, ok := any(payload).(proto.Message); ok {
-		message = message.ProtoReflect().New().Interface()
-		if isProtobuf(e.ContentType) {
-			err = proto.Unmarshal(e.Payload, message)
-		} else {
-			err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(e.Payload, message)
-		}
-		return message.(T), nil, err
-	}
-	if isProtobuf(e.ContentType) {
-		return payload, nil, fmt.Errorf("content type is %s", e.ContentType)
-	}
-	return jsoncheck.Unmarshal[T](e.Payload)
-}
-
-func encodeResult(e *Execution, result any) ([]byte, error) {
-	switch r := result.(type) {
-	case []byte:
-		return r, nil
-	case struct{}:
-		return nil, nil
-	case proto.Message:
-		if isProtobuf(e.ContentType) {
-			return proto.Marshal(r)
-		}
-		return protojson.Marshal(r)
-	default:
-		return json.Marshal(r)
-	}
-}
-
-// isProtobuf reports whether a content type denotes the protobuf binary format.
-func isProtobuf(contentType string) bool {
-	media, _, err := mime.ParseMediaType(contentType)
-	if err != nil {
-		media = strings.ToLower(contentType)
-	}
-	return media == "application/protobuf" || media == "application/x-protobuf"
 }
 
 // HandlerHeader is "handler", the name of the job header that [Mux] uses to choose a handler.

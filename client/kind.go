@@ -15,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
 	"github.com/carillon-scheduler/carillon/client/internal/throttle"
+	"github.com/carillon-scheduler/carillon/client/internal/values"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -74,7 +75,7 @@ func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 
 var argumentWarnings throttle.Keys
 
-// encodeArgument is the inverse of decodePayload.
+// encodeArgument is the inverse of values.Decode.
 func encodeArgument[A any](arg A) (payload []byte, contentType string, err error) {
 	if raw, ok := any(&arg).(*[]byte); ok {
 		return *raw, "application/octet-stream", nil
@@ -149,7 +150,7 @@ func (k Kind[A, R]) Result(e *carillonv1.Execution) (result R, err error) {
 	if err != nil || len(encoded) == 0 {
 		return result, err
 	}
-	if result, _, err = decodePayload[R](&Execution{Payload: encoded}); err != nil {
+	if result, _, err = values.Decode[R](encoded, ""); err != nil {
 		return result, fmt.Errorf("decode the result of execution %s as %s: %w", e.GetId(), reflect.TypeFor[R](), err)
 	}
 	return result, nil

@@ -83,16 +83,19 @@ const (
 	// drainTimeout is the minimum time for which a stopping worker retries completions
 	// after its last handler has returned.
 	drainTimeout = 10 * time.Second
+	// recordGrace is how long a journal write is still tried once the handler's context has ended.
+	recordGrace = 5 * time.Second
 	// A success waits at most successFlushTimeout for the attempt's last checkpoint to be
 	// stored. Other outcomes wait for flushTimeout, or one heartbeat interval if that is longer.
 	successFlushTimeout = time.Second
 	flushTimeout        = 30 * time.Second
 )
 
-// Batching limits for creates, completions and last checkpoints. A batch costs a log entry in every shard
+// Batching limits for creates, completions, journal writes and last checkpoints. A batch costs a log entry in every shard
 // that it touches, so a few large ones are much cheaper for the server than many small ones.
 var (
 	createLimits     = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 20 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
 	completionLimits = merge.Limits{Items: 1000, Bytes: 8 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, Hold: 50 * time.Millisecond, InFlight: 4}
+	journalLimits    = merge.Limits{Items: 1000, Bytes: 3 << 20, Linger: 10 * time.Millisecond, Gap: time.Millisecond, InFlight: 8}
 	flushLimits      = merge.Limits{Items: maxBeats, Bytes: maxBeatProgress, Linger: 10 * time.Millisecond, InFlight: 4}
 )

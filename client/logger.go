@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -54,7 +55,7 @@ func logOf(ctx context.Context) *capture.Log {
 	return nil
 }
 
-type scopeKey struct{}
+type scopeKey = journal.ScopeKey
 
 // handlerScope is what a handler's context belongs to. Logger builds its logger from it on
 // demand, because most executions log nothing.

@@ -15,7 +15,7 @@ type Middleware = func(next Handler) Handler
 // the handler as an error. A panic in middleware is recovered by the worker.
 func wrapped(h Handler, middleware []Middleware) Handler {
 	if len(middleware) > 0 {
-		h = recovering(h)
+		h = settling(recovering(h))
 	}
 	for i := len(middleware) - 1; i >= 0; i-- {
 		h = middleware[i](h)

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/values"
 	"github.com/carillon-scheduler/carillon/internal/paging"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -57,7 +58,7 @@ func truncateResult(result []byte, contentType string) []byte {
 }
 
 func isText(result []byte, contentType string) bool {
-	return !isProtobuf(contentType) && utf8.Valid(result)
+	return !values.IsProtobuf(contentType) && utf8.Valid(result)
 }
 
 const (

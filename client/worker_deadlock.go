@@ -43,7 +43,7 @@ func (w *resultWaits) add(e *Execution, calls int) {
 	case isFull && w.warning == nil:
 		w.warning = time.AfterFunc(deadlockAfter, func() {
 			w.log.Warn("every slot is waiting for the result of another job, which this worker therefore cannot run: "+
-				"use a workflow, or give those jobs a queue and a worker of their own", "slots", w.slots)
+				"start those jobs as children with durable.Start, or give them a queue and a worker of their own", "slots", w.slots)
 		})
 	case !isFull && w.warning != nil:
 		w.warning.Stop()

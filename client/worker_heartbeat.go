@@ -258,10 +258,17 @@ func (r *run) applyHeartbeat(e *Execution, result *carillonv1.HeartbeatResult, s
 		r.interrupt(e, ErrCancelled)
 	case carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST:
 		// If the execution's completion has just been accepted, this has no effect.
-		r.activeLeases.remove(e)
-		r.interrupt(e, e.whyLeaseEnded())
+		_ = r.loseLease(e)
 	case carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_UNSPECIFIED:
 	}
+}
+
+// loseLease stops an attempt whose lease the server has ended, and returns the cause.
+func (r *run) loseLease(e *Execution) error {
+	cause := e.whyLeaseEnded()
+	r.activeLeases.remove(e)
+	r.interrupt(e, cause)
+	return cause
 }
 
 // interrupt cancels the handler's context. If the handler has not started, it also

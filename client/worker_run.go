@@ -48,6 +48,8 @@ type run struct {
 	logs      *logSender
 	stuck     stuckHandlers
 	waits     resultWaits
+	// journalWrites batches the durable steps of all handlers.
+	journalWrites *merge.Merger[*journalWrite]
 	// atHome marks the contexts of the calls that go to the worker's home.
 	atHome func(context.Context) context.Context
 	// These limit the warnings about jobs from a newer version of the application, by handler.
@@ -69,6 +71,7 @@ func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
 	r.logs = newLogSender(w, r.log)
 	r.flushes = merge.New(r.sendFlushes, flushLimits)
+	r.journalWrites = merge.New(r.sendJournalWrites, journalLimits)
 	r.stuck = stuckHandlers{after: w.config.StuckAfter, limit: w.config.MaxStuck, stopWorker: stop, abandon: make(chan struct{})}
 	r.waits = resultWaits{slots: w.config.Concurrency, log: r.log, calls: map[*Execution]int{}}
 	return r
@@ -125,6 +128,7 @@ func (r *run) deliver(e *Execution) *delivery {
 	if !e.attemptDeadline.IsZero() {
 		r.limitAttempt(d)
 	}
+	e.ctx = d.ctx
 	return d
 }
 
@@ -199,11 +203,13 @@ func (r *run) execute(ctx context.Context, e *Execution) {
 func (r *run) handle(ctx context.Context, e *Execution) (end *outcome) {
 	defer func() {
 		if p := recover(); p != nil {
-			end = outcomeOf(ctx, e, nil, panicked(ctx, p))
+			e.journal.Close()
+			end = outcomeOf(ctx, e, nil, e.settle(panicked(ctx, p)))
 		}
 	}()
 	result, err := r.handler(ctx, e)
-	if err == nil && len(result) > MaxResult {
+	e.journal.Close()
+	if err = e.settle(err); err == nil && len(result) > MaxResult {
 		Logger(ctx).Warn("the result was truncated", "bytes", len(result), "limit", MaxResult)
 		result = truncateResult(result, e.ContentType)
 	}
@@ -346,6 +352,7 @@ func (r *run) stop() {
 	grace.Stop()
 	r.endWork()
 	r.flushes.Close()
+	r.journalWrites.Close()
 	r.reporter.close()
 	r.background.Wait()
 }

@@ -101,7 +101,9 @@ func (s *Server) await(queues []string, by int) {
 }
 
 // Advance moves the virtual clock forward by d. It steps from one due time to the
-// next, so that jobs fire in order and each at its scheduled time.
+// next, so that jobs fire in order and each at its scheduled time. That includes
+// durable sleeps and timeouts. A job that waits for a signal does not block Advance, and
+// Advance(0) after the signal lets it continue.
 //
 // If workers were registered with [Server.Work] or [Server.AwaitWorker], Advance waits
 // at every step, including the first and last, until they are idle: no execution is

@@ -19,12 +19,13 @@ import (
 // [client.MaxResult] is rolled back with a non-retryable error. The function's effects outside the transaction may be repeated.
 //
 // An execution has one record in each database, so a second call after a successful one does not call its function. It logs a warning,
-// or fails with [Jobs.Strict]. Use [Jobs.OnceKey] for several effects.
+// or fails with [Jobs.Strict]. Use [Jobs.OnceKey] for several effects. With the context that durable.Run gives its function, the record
+// belongs to that step instead, so each durable step can call Once.
 //
 // The function must not end the transaction itself. On PostgreSQL and SQLite, statements after a rollback commit by themselves, so
 // the error is then non-retryable.
 func (j *Jobs) Once(ctx context.Context, db *sql.DB, e *client.Execution, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	return j.runOnce(ctx, db, once.OfExecution(e), f)
+	return j.runOnce(ctx, db, once.OfExecution(ctx, e), f)
 }
 
 // OnceKey is like [Jobs.Once], but commits at most once for a business key such as "refund/42", whichever execution runs. The key

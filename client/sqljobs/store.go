@@ -48,7 +48,7 @@ func (s *Store[Tx]) EnqueueInSequence(ctx context.Context, tx Tx, key string, jo
 // Once calls f in a transaction that commits at most once for the execution; see [Jobs.Once]. On MySQL, f must return the error of a
 // deadlock immediately, because its later statements would commit by themselves.
 func (s *Store[Tx]) Once(ctx context.Context, e *client.Execution, f func(Tx) ([]byte, error)) ([]byte, error) {
-	return s.records.Run(ctx, once.OfExecution(e), f)
+	return s.records.Run(ctx, once.OfExecution(ctx, e), f)
 }
 
 // OnceKey is like [Store.Once] for a business key; see [Jobs.OnceKey].

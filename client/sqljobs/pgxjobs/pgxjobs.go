@@ -57,7 +57,7 @@ func EnqueueInSequence(ctx context.Context, tx Execer, key string, jobs ...clien
 
 // Once calls f in a transaction that commits at most once for the execution; see [sqljobs.Jobs.Once].
 func Once(ctx context.Context, db DB, e *client.Execution, f func(pgx.Tx) ([]byte, error)) ([]byte, error) {
-	return records(db).Run(ctx, once.OfExecution(e), f)
+	return records(db).Run(ctx, once.OfExecution(ctx, e), f)
 }
 
 // OnceKey calls f in a transaction that commits at most once for a business key; see [sqljobs.Jobs.OnceKey].

@@ -8,6 +8,7 @@ import (
 	"weak"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
 )
 
 var errRepeated = errors.New("once: a second Once without a key in the same attempt does not call its function; " +
@@ -34,13 +35,15 @@ type attempt struct {
 	id        string
 	number    uint32
 	fencing   uint64
+	// step separates the runs of durable steps' functions. It is weak because a Call refers to its Execution.
+	step weak.Pointer[journal.Call]
 }
 
 // attempts maps each attempt to its *calls, until its Execution is garbage collected.
 var attempts sync.Map
 
-func callsOf(e *client.Execution) *calls {
-	key := attempt{weak.Make(e), e.ID, e.Attempt, e.FencingNumber}
+func callsOf(e *client.Execution, step *journal.Call) *calls {
+	key := attempt{weak.Make(e), e.ID, e.Attempt, e.FencingNumber, weak.Make(step)}
 	c, exists := attempts.LoadOrStore(key, new(calls))
 	if !exists {
 		runtime.AddCleanup(e, func(key attempt) { attempts.Delete(key) }, key)

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
 )
 
@@ -50,8 +51,13 @@ type Record struct {
 	calls   *calls
 }
 
-// OfExecution identifies the effect of an execution.
-func OfExecution(e *client.Execution) Record { return Record{e.ID, e.FencingNumber, callsOf(e)} }
+// OfExecution identifies the effect of an execution, or of the durable step whose function ctx belongs to.
+func OfExecution(ctx context.Context, e *client.Execution) Record {
+	if step := journal.Running(ctx); step != nil {
+		return Record{keyPrefix + step.Key(), e.FencingNumber, callsOf(e, step)}
+	}
+	return Record{e.ID, e.FencingNumber, callsOf(e, nil)}
+}
 
 // OfKey identifies an effect by a business key. Repeating a key is deliberate, so earlier calls are not considered.
 func OfKey(e *client.Execution, key string) Record {

@@ -1,0 +1,164 @@
+// Package durable lets a handler keep the results of its steps, sleep, wait for signals
+// and run child jobs, across retries, crashes and deployments.
+//
+//	payment, err := durable.Run(ctx, "charge", charge)
+//	if err != nil {
+//		return nil, err
+//	}
+//	if err := durable.Sleep(ctx, "settle", 7*24*time.Hour); err != nil {
+//		return nil, err
+//	}
+//
+// Every attempt runs the handler from the top. A call whose name is in the execution's
+// journal returns the stored outcome, and code outside such calls runs again. Order is never
+// compared, so a deployment may add or move steps. An attempt may use each name once. Values
+// are encoded as [client.Handle] describes, normally as JSON, and have at most 256 KiB.
+//
+// # Errors
+//
+// A handler may act on the error of its own function and on a [ChildError]. It should return
+// any other error, such as [ErrSuspended]. That error decides how the attempt ends even if the
+// handler ignores it, and all later calls return it too. Misuse or an exceeded limit makes
+// the execution a dead letter.
+//
+// # Concurrency
+//
+// All functions need a context that derives from a handler's, and are safe for concurrent
+// use. An attempt ends only after the calls that have begun. Once one goroutine is suspended,
+// the others cannot begin a call until the execution resumes, so use children for branches
+// that wait independently.
+package durable
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
+	"github.com/carillon-scheduler/carillon/client/internal/values"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// ErrSuspended means that the execution must wait, which it does without a worker, lease or
+// permit. The handler should return, and is called again when the wait is over. This is not a
+// failure; middleware can recognize it with [errors.Is].
+var ErrSuspended = journal.ErrSuspended
+
+// Run calls f unless the journal has its result, and returns the decoded stored result. If f
+// fails, Run stores nothing and returns f's error, and the name may be tried again.
+//
+// A crash before the result is stored repeats f; see [Key]. The function must use the context
+// that it is given, and cannot make durable calls.
+func Run[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (result T, err error) {
+	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_RUN)
+	if err != nil {
+		return result, err
+	}
+	defer call.End()
+	if entry == nil {
+		if ctx.Err() != nil {
+			return result, context.Cause(ctx)
+		}
+		value, err := f(call.Enter(ctx))
+		if err != nil {
+			return result, err
+		}
+		encoded, err := values.Encode(value, "")
+		if err != nil {
+			return result, call.FailPermanently(fmt.Errorf("encode the result: %w", err))
+		}
+		if len(encoded) > client.MaxResult {
+			return result, call.FailPermanently(fmt.Errorf("the result has %d bytes; the limit is %d", len(encoded), client.MaxResult))
+		}
+		run := &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: encoded}}
+		if entry, err = call.Record(&carillonv1.RecordJournalItem{Entry: run}); err != nil {
+			return result, err
+		}
+	}
+	return decode[T](call, entry, "")
+}
+
+// Key returns an idempotency key for the function of [Run] that was given ctx, or "" outside
+// one. It depends only on the execution and the step's name. Once in package sqljobs uses it
+// automatically.
+func Key(ctx context.Context) string {
+	if call := journal.Running(ctx); call != nil {
+		return call.Key()
+	}
+	return ""
+}
+
+// Sleep returns [ErrSuspended] until d has passed on the server's clock, counted from the first
+// call with this name.
+func Sleep(ctx context.Context, name string, d time.Duration) error {
+	return sleep(ctx, name, &carillonv1.JournalSleep{Duration: durationpb.New(max(0, d))})
+}
+
+// SleepUntil is like [Sleep], but ends at the time given to the first call with this name.
+func SleepUntil(ctx context.Context, name string, t time.Time) error {
+	if t.Unix() <= 0 { // the server rejects such times
+		return Sleep(ctx, name, 0)
+	}
+	return sleep(ctx, name, &carillonv1.JournalSleep{Until: timestamppb.New(t)})
+}
+
+func sleep(ctx context.Context, name string, s *carillonv1.JournalSleep) error {
+	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_SLEEP)
+	if err != nil {
+		return err
+	}
+	defer call.End()
+	_, err = call.Await(entry, &carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Sleep{Sleep: s}})
+	return err
+}
+
+// Wait returns the payload of a signal from [client.Client.SignalJob], or [ErrSuspended] until
+// it arrives. An empty payload is T's zero value, and struct{} ignores the payload. The signal's
+// name is also the step's.
+//
+// If the timeout passes first, ok is false. A timeout of 0 means no limit, and a negative one
+// accepts only a signal that has already arrived.
+func Wait[T any](ctx context.Context, signal string, timeout time.Duration) (payload T, ok bool, err error) {
+	received, payload, err := WaitAny[T](ctx, signal, timeout, signal)
+	return payload, received != "" && err == nil, err
+}
+
+// WaitAny is like [Wait] for the first of 1 to 100 signals. It returns that signal's name, or ""
+// at the timeout. If the payloads have different types, use json.RawMessage as T.
+func WaitAny[T any](ctx context.Context, name string, timeout time.Duration, signals ...string) (signal string, payload T, err error) {
+	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_WAIT)
+	if err != nil {
+		return "", payload, err
+	}
+	defer call.End()
+	if entry, err = call.Await(entry, waitItem(&carillonv1.JournalWait{Signals: signals}, timeout)); err != nil {
+		return "", payload, err
+	}
+	payload, err = decode[T](call, entry, "")
+	return entry.GetReceivedSignal(), payload, err
+}
+
+func waitItem(wait *carillonv1.JournalWait, timeout time.Duration) *carillonv1.RecordJournalItem {
+	if timeout != 0 {
+		wait.Timeout = durationpb.New(max(0, timeout))
+	}
+	return &carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Wait{Wait: wait}}
+}
+
+// decode returns an entry's value. A failure is retryable, because another version of the handler may have the right type.
+func decode[T any](call *journal.Call, entry *carillonv1.JournalEntry, contentType string) (value T, err error) {
+	if len(entry.GetResult()) == 0 || ignoresValue[T]() {
+		return value, nil
+	}
+	if value, _, err = values.Decode[T](entry.GetResult(), contentType); err != nil {
+		return value, call.Fail(fmt.Errorf("decode the stored value of %q as %s: %w", entry.GetName(), reflect.TypeFor[T](), err))
+	}
+	return value, nil
+}
+
+func ignoresValue[T any]() bool { return reflect.TypeFor[T]() == reflect.TypeFor[struct{}]() }

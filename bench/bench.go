@@ -125,7 +125,7 @@ func (c *Config) Validate() error {
 	if err := c.validateScale(); err != nil {
 		return err
 	}
-	if c.Target != "" && (c.Workload == "store" || c.Workload == scaleWorkload || c.Workload == All) {
+	if c.Target != "" && (c.Workload == "store" || c.Workload == "sleeping" || c.Workload == scaleWorkload || c.Workload == All) {
 		return fmt.Errorf("target: cannot be used with %s, which kills and restarts its own server", c.Workload)
 	}
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
@@ -203,6 +203,8 @@ type workload struct {
 	serverArgs func(s *session) []string
 	// run performs one run. It may return several results, but always the same number in the same order.
 	run func(ctx context.Context, s *session) ([]Result, error)
+	// baseline, if set, is like run, but gets a server of its own. Its results follow those of run.
+	baseline func(ctx context.Context, s *session) ([]Result, error)
 	// headline returns the figure by which the median of several runs is chosen.
 	headline func(r *Result) float64
 }
@@ -234,6 +236,10 @@ var workloads = []*workload{
 		n: 100_000_000, rate: 5000, span: 20 * time.Second, serverArgs: scaleServerArgs, run: runScale, headline: byRate},
 	{name: soakWorkload, about: "run recurring jobs whose history expires every minute: memory, disk use and lateness over time",
 		n: 30_000, span: time.Hour, interval: soakInterval, serverArgs: soakServerArgs, run: runSoak, headline: byLateness},
+	{name: "steps", about: "create and run jobs without and with durable steps: CPU per job and per step", n: 200_000,
+		run: runSteps, headline: byServerCPU},
+	{name: "sleeping", about: "compare the memory of a server with sleeping jobs and one with scheduled jobs, after idling for --for",
+		n: 1_000_000, span: 30 * time.Second, run: runSleeping, baseline: runScheduled, headline: byRSS},
 	{name: "idle", about: "measure the CPU and memory of an idle server", span: time.Minute, run: runIdle, headline: byCPUPercent},
 }
 
@@ -270,6 +276,7 @@ func value(x *float64) float64 {
 
 func byRate(r *Result) float64       { return value(r.JobsPerSecond) }
 func byRSS(r *Result) float64        { return value(r.ServerRSSMB) }
+func byServerCPU(r *Result) float64  { return value(r.ServerCPUMicrosPerJob) }
 func byRecovery(r *Result) float64   { return value(r.RecoverySeconds) }
 func byRestart(r *Result) float64    { return value(r.RestartSeconds) }
 func byCPUPercent(r *Result) float64 { return value(r.CPUPercent) }
@@ -299,7 +306,13 @@ func repeat(ctx context.Context, c Config, w *workload) ([]Result, error) {
 		}
 		out = append(out, median(column, w.headline))
 	}
-	return out, nil
+	if w.baseline == nil {
+		return out, nil
+	}
+	other := *w
+	other.run, other.baseline = w.baseline, nil
+	baseline, err := repeat(ctx, c, &other)
+	return append(out, baseline...), err
 }
 
 // settings returns the configuration and environment settings that differ from the defaults.

@@ -24,19 +24,22 @@ import (
 
 // Worker settings suited to handlers that take much less time than a request.
 const (
-	goConcurrency = 100
-	goPrefetch    = 900
+	goLeases   = 1000
+	goPrefetch = 900
 )
 
 // goWorkloads lists the workloads that support the Go client's worker.
 var goWorkloads = []string{"due", "lateness", "burst"}
 
-// goWorkers runs jobs as an application would, with one client.Worker in place of each claim loop. The handler only records its
+// goWorkers runs jobs as an application would, with one client.Worker in place of each claim loop. The handler records its
 // execution in the ledger. Handlers do not see the results of completions, so those are intercepted from the server's responses.
 type goWorkers struct {
 	endpoint endpoint
 	ledger   *ledger
 	log      *slog.Logger
+	body     jobBody
+	// prefetch is how many of a worker's goLeases wait for a handler.
+	prefetch int
 
 	mu sync.Mutex
 	// handled holds, by ID, the executions whose completion has not been accepted yet.
@@ -45,8 +48,13 @@ type goWorkers struct {
 	fail context.CancelCauseFunc
 }
 
+// jobBody is what a handler does after it has recorded its execution.
+type jobBody func(ctx context.Context, payload []byte) error
+
+func doNothing(context.Context, []byte) error { return nil }
+
 func newGoWorkers(e endpoint, l *ledger, log *slog.Logger) *goWorkers {
-	return &goWorkers{endpoint: e, ledger: l, log: log, handled: map[string]delivery{}}
+	return &goWorkers{endpoint: e, ledger: l, log: log, body: doNothing, prefetch: goPrefetch, handled: map[string]delivery{}}
 }
 
 // run works until ctx ends, which is not an error.
@@ -81,23 +89,23 @@ func (w *goWorkers) work(ctx context.Context, number int) error {
 	}
 	defer c.Close()
 	config := client.WorkerConfig{
-		Queues: w.ledger.plan.queues, Name: fmt.Sprint("bench-", number), Concurrency: goConcurrency, Prefetch: goPrefetch, Logger: w.log,
+		Queues: w.ledger.plan.queues, Name: fmt.Sprint("bench-", number), Concurrency: goLeases - w.prefetch, Prefetch: w.prefetch, Logger: w.log,
 	}
 	return client.NewWorker(c, config, w.handle).Run(ctx)
 }
 
-func (w *goWorkers) handle(_ context.Context, e *client.Execution) ([]byte, error) {
+func (w *goWorkers) handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	got := w.ledger.receive(time.Now(), []*carillonv1.Lease{{
 		ExecutionId: e.ID, JobId: e.JobID, Tenant: e.Tenant, Queue: e.Queue, Payload: e.Payload,
 		Attempt: e.Attempt, FencingNumber: e.FencingNumber, NominalTime: timestamppb.New(e.NominalTime),
 		LeaseLength: durationpb.New(e.Deadline().Sub(e.ReceivedTime)),
 	}})
 	w.mu.Lock()
-	defer w.mu.Unlock()
 	for _, d := range got {
 		w.handled[e.ID] = d
 	}
-	return nil, nil
+	w.mu.Unlock()
+	return nil, w.body(ctx, e.Payload)
 }
 
 // completed records a completion response. It ignores executions that no handler saw, so the ledger reports them as missing.

@@ -14,6 +14,9 @@ import (
 // accepted as complete, and counts each violation of the delivery guarantees. It is safe for concurrent use, and callers pass
 // whole batches to keep lock contention low.
 type ledger struct {
+	// suspends means that a completion leaves its execution asleep. It is set before the ledger is used.
+	suspends bool
+
 	plan *plan
 
 	mu    sync.Mutex
@@ -189,6 +192,10 @@ func (l *ledger) complete(done []delivery, results []*carillonv1.CompleteResult)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastEvent = time.Now()
+	want := carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+	if l.suspends {
+		want = carillonv1.ExecutionState_EXECUTION_STATE_RETRYING
+	}
 	for k, d := range done {
 		if e := results[k].GetError(); e != nil {
 			switch {
@@ -201,7 +208,7 @@ func (l *ledger) complete(done []delivery, results []*carillonv1.CompleteResult)
 			}
 			continue
 		}
-		if s := results[k].GetState(); s != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		if s := results[k].GetState(); s != want {
 			l.note(&l.tally.corrupt, fmt.Sprintf("%s: completed successfully, but the server returned %v", l.plan.name(d.item), s))
 		}
 		l.completeOne(d)

@@ -105,6 +105,8 @@ type Result struct {
 	VerifySeconds      *float64 `json:"verify_s,omitempty"`
 	BackupSeconds      *float64 `json:"backup_s,omitempty"`
 	BackupBytesPerJob  *float64 `json:"backup_bytes_per_job,omitempty"`
+	// For steps: the server's CPU time that each durable step adds to a job.
+	ServerCPUMicrosPerStep *float64 `json:"server_cpu_us_per_step,omitempty"`
 	// Periods divides a soak run into equal parts.
 	Periods []Period `json:"periods,omitempty"`
 	// CPUPercent is the server's CPU use, in percent of one core.

@@ -70,6 +70,7 @@ func (r *Result) rows() [][2]string {
 	add("duplicates, lost, early, corrupt", fmt.Sprintf("%d, %d, %d, %d", r.Duplicates, r.Lost, r.Early, r.Corrupt))
 	add("CPU per "+per+", all processes", number(r.CPUMicrosPerJob, " µs"))
 	add("CPU per "+per+", server", number(r.ServerCPUMicrosPerJob, " µs"))
+	add("CPU per durable step, server", number(r.ServerCPUMicrosPerStep, " µs"))
 	add("key writes per "+per, number(r.KeysPerJob, ""))
 	add("gets per "+per, number(r.GetsPerJob, ""))
 	add("commands per entry", number(r.CommandsPerEntry, ""))

@@ -159,7 +159,7 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 					j.LiveMs[i] = max(j.LiveMs[i], -1)
 				}
 				all[string(key)] += string(rows.MustEncode(j.MarshalVT()))
-			case strings.IndexByte("brhdxapkqfvy", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
+			case strings.IndexByte("brhdxapkqfvyz", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
 				key[0] == KindTimer && kind != TimerLeaseEnd && kind != TimerPauseEnd:
 				all[string(key)] += "=" + string(value)
 			}

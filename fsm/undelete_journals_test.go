@@ -1,0 +1,134 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+func TestAnUndeletedJobKeepsItsJournalAndItsWait(t *testing.T) {
+	for name, mistake := range mistakes {
+		p := newPurchase(t, nil).awaitApproval()
+		parts := p.backUp()
+		mistake(p.orderingShard)
+		p.undelete("RESTORED", parts...)
+		p.expectLeases()
+		if p.must(p.approval()); name == "tenant" { // a signal may have resumed it, so it was held
+			p.requeueByID(p.id)
+		}
+		p.housekeepAfter(10 * bound.DayMS)
+		p.expectReplay(approvedPurchase)
+	}
+}
+
+func TestAnUndeletedJobReceivesASignalThatFollowedTheBackup(t *testing.T) {
+	p := newPurchase(t, nil).awaitApproval()
+	parts := p.backUp()
+	p.must(p.approval())
+	p.deleteAllJobs()
+	p.undelete("RESTORED", parts...)
+	p.expectReplay(approvedPurchase)
+}
+
+func TestAnUndeletedPausedJobKeepsItsEarlySignals(t *testing.T) {
+	for _, mistake := range mistakes {
+		r := newOrderingShard(t)
+		r.createJob("order", &storagev1.Schedule{}, func(c *storagev1.CreateJob) { c.Paused = true })
+		p := purchase{orderingShard: r, id: r.executionOf("order")}
+		p.must(p.approval())
+		parts := p.backUp()
+		mistake(r)
+		p.undelete("RESTORED", parts...)
+		if found, _ := FindOneShot(p.s, "t", "order"); !found.Paused || !found.Execution.HasJournal {
+			t.Errorf("found %+v", found)
+		}
+		p.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+			Tenant: "t", JobId: "order", Fields: []string{"state"}, State: storagev1.JobState_JOB_STATE_ACTIVE,
+		}})
+		p.expectReplay("approved")
+	}
+}
+
+func TestAnUndeletedWorkflowKeepsTheJournalsOfItsSteps(t *testing.T) {
+	for _, mistake := range mistakes {
+		p := newPurchase(t, withFanOut).awaitApproval()
+		parts := p.backUp()
+		mistake(p.orderingShard)
+		p.undelete("RESTORED", parts...)
+		p.housekeepAfter(5 * bound.DayMS)
+		p.requeueByID(p.executionOf("order"))
+		p.expectReplay("charge approval:PENDING")
+	}
+}
+
+func TestUndeleteNeverRestoresPartOfAJournal(t *testing.T) {
+	for name, want := range map[string]string{"jobs": "RESTORED", "tenant": "REFUSED"} {
+		p := newPurchase(t, nil)
+		for i := range 5 {
+			p.runStep(fmt.Sprint(i), bound.MaxResultBytes)
+		}
+		parts := p.awaitApproval().backUp()
+		mistakes[name](p.orderingShard)
+		if p.undelete(want, parts...); want == "REFUSED" {
+			p.expectRows(KindExtended, 0)
+			continue
+		}
+		p.now += bound.DayMS
+		p.expectReplay("charge 0 1 2 3 4 approval:PENDING")
+	}
+}
+
+func TestUndeleteWaitsUntilAnExpiredJournalIsRemoved(t *testing.T) {
+	p := newPurchase(t, nil).awaitApproval()
+	parts := p.backUp()
+	p.deleteAllJobs()
+	p.now += 10 * bound.DayMS
+	p.undelete("BUSY", parts...)
+	p.expectNoRowsAfter(0, KindExtended)
+	p.undelete("RESTORED", parts...)
+	p.requeueByID(p.id)
+	p.expectReplay("charge approval:PENDING")
+}
+
+func TestUndeleteHoldsAParentAndItsUnfinishedChildInEitherOrder(t *testing.T) {
+	for _, mistake := range mistakes {
+		for _, isChildFirst := range []bool{false, true} {
+			p := newPurchase(t, nil)
+			child := p.awaitShipment()
+			parts := p.backUp()
+			if mistake(p.orderingShard); isChildFirst {
+				slices.Reverse(parts)
+			}
+			for i, item := range p.must(undeleteCommand(parts...)).Items {
+				want := map[string]string{"order": "--forget", child: "its parent"}[parts[i].JobId]
+				if item.Undeleted.HeldForReview != 1 || !strings.Contains(item.Undeleted.Reason, want) {
+					t.Fatalf("%s: %v", parts[i].JobId, item.Undeleted)
+				}
+			}
+			p.requeueByID(p.executionOf(child))
+			p.runInOrder(child)
+			p.requeueByID(p.id)
+			p.expectReplay("charge ship:CANCELLED")
+		}
+	}
+}
+
+func TestARecurringJobReturnsWithoutAnExecutionWhoseJournalIsTooLarge(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("order", everyMinute(), nil)
+	lease := r.fireAfter(bound.MinuteMS, 1)[0]
+	p := purchase{r, ExecutionID(lease), lease}
+	for i := range 5 {
+		p.runStep(fmt.Sprint(i), bound.MaxResultBytes)
+	}
+	parts := p.awaitApproval().backUp()
+	p.wipeTenant()
+	item := p.must(undeleteCommand(parts...)).Items[0]
+	if _, _, found := Find(p.s, p.id); found || outcomeOf(item) != "RESTORED" || !strings.Contains(item.Undeleted.Reason, "too large") {
+		t.Errorf("got %v; the execution is back: %t", item.Undeleted, found)
+	}
+}

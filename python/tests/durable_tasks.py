@@ -4,7 +4,7 @@ import os
 
 import carillon
 
-app = carillon.App()
+app = carillon.App(defaults={"retention": 30 * 86400})
 
 
 def effect(text):

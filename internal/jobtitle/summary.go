@@ -41,6 +41,8 @@ type Definition struct {
 	ID string
 	// HasDerivedID means that the server derived the id from an idempotency key. Such an id has no recognizable form.
 	HasDerivedID bool
+	// ChildName is the name of a child job in its parent's journal.
+	ChildName string
 	// OnceKey is the unique or debounce key.
 	OnceKey, SequenceKey, FairnessKey   string
 	Queue, ContentType, Handler, Origin string
@@ -70,9 +72,9 @@ func (d *Definition) key() string {
 	return key
 }
 
-// PublicContains reports whether the id, the key or the origin contains text, which must be in lower case.
+// PublicContains reports whether the id, the key, the origin or a child's name contains text, which must be in lower case.
 func (d *Definition) PublicContains(text string) bool {
-	return anyContains(text, d.ID, d.key(), d.Origin)
+	return anyContains(text, d.ID, d.key(), d.Origin, d.ChildName)
 }
 
 // ProtectedContains is the same for the task and the command.
@@ -93,10 +95,21 @@ func Summarize(d Definition) *v1.JobSummary {
 	if s.Key != "" {
 		name = strings.TrimPrefix(name, idhash.TagOf(s.Key))
 	}
-	if !d.HasDerivedID && d.OnceKey == "" && !d.IsCommand() && !jobid.IsGenerated(name, time.Now()) {
+	if d.ChildName != "" {
+		s.Name = d.childTitle()
+	} else if !d.HasDerivedID && d.OnceKey == "" && !d.IsCommand() && !jobid.IsGenerated(name, time.Now()) {
 		s.Name = strings.Clone(name)
 	}
 	return s
+}
+
+// childTitle returns a child's name behind the {tag} of its id, which is the id or the tag of the job that began the family.
+func (d *Definition) childTitle() string {
+	tag, _, _ := strings.Cut(strings.TrimPrefix(d.ID, "{"), "}")
+	if jobid.IsGenerated(tag, time.Now()) {
+		return strings.Clone(Line(d.ChildName))
+	}
+	return tag + " / " + Line(d.ChildName)
 }
 
 // ItemValue returns the start of the payload of a fan-out's item.

@@ -23,6 +23,8 @@ func TestATitleIsWhatTheCreatorWrote(t *testing.T) {
 		"a b\uFFFD[2J\uFFFD":    {ID: generated, Handler: "a\nb\x1b[2J\u202e"},
 		"ls \uFFFD|tab:3":       {ID: "a:ls-0123abcd", Queue: "cron@a", ContentType: "text/plain", Payload: []byte("ls \xff"), Origin: "tab:3"},
 		"ls -l":                 {ID: "ls-0123abcd-2", ContentType: ScriptType, Payload: []byte("export A='b'\nls -l")},
+		"order-42 / ship|post":  {ID: "{order-42}4B0oNDgRNRuF4B0o", ChildName: "ship", Handler: "post"},
+		"ship\uFFFD":            {ID: "{" + generated + "}4B0oNDgRNRuF4B0o", ChildName: "ship\u202e"},
 		"script":                {ID: "script", ContentType: ScriptType, Payload: []byte("ls")},
 	} {
 		s := Summarize(d)

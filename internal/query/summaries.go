@@ -19,7 +19,7 @@ func definitionOf(jobID string, j *storagev1.Job, t *storagev1.Template) jobtitl
 	return jobtitle.Definition{
 		ID: jobID, HasDerivedID: j.GetCreateKey() == jobid.KeyInID, OnceKey: cmp.Or(j.GetUniqueKey(), j.GetDebounceKey()),
 		SequenceKey: cmp.Or(j.GetSequence(), t.GetSequence()).GetKey(), FairnessKey: cmp.Or(t.GetFairnessKey(), j.GetFairnessKey()),
-		Queue: cmp.Or(t.GetQueue(), j.GetQueue()), ContentType: t.GetContentType(),
+		Queue: cmp.Or(t.GetQueue(), j.GetQueue()), ContentType: t.GetContentType(), ChildName: j.GetParent().GetName(),
 		Handler: valueOf(t.GetHeaders(), jobheader.Handler), Origin: valueOf(j.GetLabels(), jobtitle.OriginLabel),
 	}
 }
@@ -36,6 +36,7 @@ func valueOf(pairs []*storagev1.KeyValue, key string) string {
 // readDefinition returns the definition in t, which is one of an execution's templates. j is its job's row, or nil.
 func readDefinition(r fsm.Reader, j *storagev1.Job, e *storagev1.Execution, t *storagev1.Template) jobtitle.Definition {
 	d := definitionOf(e.JobId, j, t)
+	d.ChildName = cmp.Or(d.ChildName, e.Parent.GetName())
 	if d.IsCommand() {
 		d.Payload, _ = fsm.Payload(r, e.Tenant, e.JobId, e.Incarnation, t)
 	}

@@ -60,7 +60,8 @@ func TestJobsListShowsHowTheLastRunEnded(t *testing.T) {
 func TestQueueCommandsShowCountsWithoutSettings(t *testing.T) {
 	s := startWithOutcomes(t)
 	for _, flag := range []string{"", " --count-all"} {
-		s.expectLines("queues list"+flag, "NAME READY .* RUNNING RETRYING DEAD BLOCKED STALLED SEQUENCES", "mail 0 .* 0 1 1 - -", "idle 1 .* 0 0 0 - -")
+		s.expectLines("queues list"+flag, "NAME READY .* RUNNING RETRYING DEAD BLOCKED STALLED SEQUENCES SUSPENDED",
+			"mail 0 .* 0 1 1 - - -", "idle 1 .* 0 0 0 - - -")
 		s.expectLines("queues get mail"+flag, "ready 0", "running 0", "retrying 1", "dead 1")
 	}
 	if _, errs, code := s.run("", "queues", "get", "nothing"); code != exit.NotFound {

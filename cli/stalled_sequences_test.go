@@ -46,7 +46,7 @@ func (s realServer) stall(key string) string {
 func TestAQueueAndItsDeadLettersNameTheBlockedJobs(t *testing.T) {
 	s := startReal(t)
 	a, _ := s.stall("a"), s.stall("b")
-	s.prints("", "queues list", exit.OK, `ledger .* 2 +4 +2\n`, "stalled a sequence in queue ledger")
+	s.prints("", "queues list", exit.OK, `ledger .* 2 +4 +2 +-\n`, "stalled a sequence in queue ledger")
 	s.prints("", "queues get ledger", exit.OK, `blocked +4\nstalled sequences +2\n`, "--state blocked --queue ledger")
 	s.prints("", "executions get "+a, exit.OK, `blocks +2 jobs: .a.deposit, .a.close\n`)
 	s.prints("", "executions list --sequence-key a", exit.OK, `\A.*\n.*open.*dead.*\n.*deposit.*\n.*close.*\n\z`)

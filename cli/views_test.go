@@ -117,12 +117,14 @@ func apiCommands() (names []string) {
 	return names
 }
 
-// minimalArgs returns a command line for a command, with argument for its positional argument if it needs one.
+// minimalArgs returns a command line for a command, with argument for each positional argument that it needs.
 func minimalArgs(name, argument string) []string {
 	c := leafCommands()[name]
 	args := words(name + requiredFlags(c) + " --timeout 2s")
-	if c.ArgsUsage != "" && !strings.HasPrefix(c.ArgsUsage, "[") {
-		args = append(args, argument)
+	for usage := range strings.FieldsSeq(c.ArgsUsage) {
+		if !strings.HasPrefix(usage, "[") {
+			args = append(args, argument)
+		}
 	}
 	return args
 }

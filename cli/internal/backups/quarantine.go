@@ -142,6 +142,10 @@ func showQuarantine(c *cmd.Call, status *carillonv1.GetQuarantineResponse) error
 			return err
 		}
 	}
+	if status.GetSuspended() > 0 {
+		c.Print.Warnf("suspended executions have lost the signals that were sent after the recovery point, so send those again after the release; " +
+			"'carillon executions list --suspended' shows what each tenant's executions wait for")
+	}
 	switch q := status.GetQuarantine(); {
 	case status.GetQueuesIncomplete():
 		return c.Print.Notef("Counting stopped early. Numbers with a + are lower bounds, and queues may be missing.")
@@ -166,6 +170,9 @@ func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
 		{"restored", cell.Time(q.GetRestoreTime())},
 		{"shards in quarantine", fmt.Sprintf("%d of %d", q.GetQuarantinedShards(), q.GetShards())},
 		{"work due until", cell.Time(q.GetUntil())},
+	}
+	if n := status.GetSuspended(); n > 0 {
+		rows = append(rows, []string{"suspended executions", fmt.Sprint(n)})
 	}
 	if q.GetMode() == carillonv1.ReleaseMode_RELEASE_MODE_UNSPECIFIED {
 		return append(rows, []string{"backfills and requeues", fmt.Sprint(status.GetUnfinishedTasks())})

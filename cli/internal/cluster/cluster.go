@@ -122,7 +122,7 @@ func clusterRows(res *carillonv1.GetClusterResponse) [][]string {
 		{"control plane", controlText(res)}, {"replicas", replicasText(res)}, {"skew", skewText(res)},
 		{"alarms", fmt.Sprint(len(res.GetAlarms()))},
 		{"jobs", fmt.Sprint(b.GetJobs())}, {"waiting", fmt.Sprint(b.GetWaiting())}, {"ready", fmt.Sprint(b.GetReady())},
-		{"running", fmt.Sprint(b.GetLeased())}, {"retrying", fmt.Sprint(b.GetRetrying())},
+		{"running", fmt.Sprint(b.GetLeased())}, {"retrying", fmt.Sprint(b.GetRetrying())}, {"suspended", fmt.Sprint(b.GetSuspended())},
 		{"held", fmt.Sprint(b.GetHeld())}, {"dead", fmt.Sprint(b.GetDead())},
 		{"blocked", fmt.Sprint(b.GetBlocked())}, {"sequences", fmt.Sprint(b.GetStalledSequences(), " stalled")},
 		{"workflows", fmt.Sprint(b.GetRunningWorkflows(), " running")},

@@ -119,7 +119,8 @@ func (d *Command) checkArguments(c *cli.Context) error {
 	}
 	switch {
 	case name != "" && slices.Contains(args, ""):
-		return exit.Usagef(c, "%s is empty; give it a value", name)
+		names := strings.Fields(name)
+		return exit.Usagef(c, "%s is empty; give it a value", names[min(slices.Index(args, ""), len(names)-1)])
 	case d.AnyArgs:
 		return nil
 	}

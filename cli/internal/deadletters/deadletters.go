@@ -68,14 +68,18 @@ func Command() *cmd.Command {
 				Description: "Select the dead letters by ID, with filter flags, or with --all.\n\n" +
 					"An execution keeps the settings that it failed with, unless you give --use-current-definition or have updated\n" +
 					"its one-shot job. A workflow run resumes from its failed steps and items, and can get another queue or payload\n" +
-					"only from its job. A job in a sequence cannot get another queue.",
+					"only from its job. A job in a sequence cannot get another queue.\n\n" +
+					"An execution keeps its journal, so a durable step that has finished runs again only with --forget.",
 				Examples: `# Retry a job's dead letters in another queue.
 					carillon dead-letters requeue --job report --to-queue slow
 					# Resume a workflow's failed runs after correcting the job, and run its step "list" again.
-					carillon dead-letters requeue --job billing --use-current-definition --repeat-step list`,
+					carillon dead-letters requeue --job billing --use-current-definition --repeat-step list
+					# Resume an order whose child "ship" failed, and start that child again.
+					carillon dead-letters requeue --job order-42 --forget ship`,
 				Flags: append(selection,
 					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),
 					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").Sets("repeat_steps"),
+					flags.Strings("forget", "Remove the journal entry with this `NAME`, so that its durable step runs again").Sets("forget"),
 					flags.String("to-queue", "Move the executions to this `QUEUE`").DefaultText("their original queue").Sets("to_queue"),
 					flags.String("payload", "Replace the payload with this `TEXT`").AllowEmpty().Sets("payload"),
 					flags.String("payload-file", "Replace the payload with the contents of `FILE`, or - for standard input"),
@@ -176,7 +180,7 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	}
 	req := &carillonv1.RequeueDeadLettersRequest{
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
-		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"),
+		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"), Forget: c.StringSlice("forget"),
 	}
 	req.Filter, req.Group, req.Sequence = selectionOf(c, filter)
 	if c.IsSet("payload") || c.IsSet("payload-file") {
@@ -194,8 +198,8 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err := showDeadLetterTask(c, "requeued", req.RequestId, task, err); err != nil {
 		return err
 	}
-	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 && !req.UseCurrentDefinition && len(req.RepeatSteps) == 0 {
-		// The task does not distinguish between no matches and matches that were all rejected. A server that knows those two options
+	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 && !req.UseCurrentDefinition && len(req.RepeatSteps)+len(req.Forget) == 0 {
+		// The task does not distinguish between no matches and matches that were all rejected. A server that knows those options
 		// gives the reason in a warning.
 		err = c.Print.Notef("No dead letter of tenant %s was requeued. Probably none matches. If 'carillon dead-letters list' shows some, "+
 			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key. "+

@@ -61,7 +61,8 @@ func retryCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "retry", Usage: "Retry an execution now instead of after its backoff or snooze", ArgsUsage: "ID",
 		Description: "The execution keeps its count of attempts, and pauses still apply. One that is already ready or running\n" +
-			"is not changed. To retry a dead letter, use 'carillon dead-letters requeue'.",
+			"is not changed. To retry a dead letter, use 'carillon dead-letters requeue'.\n\n" +
+			"It does not end a durable sleep or wait: the handler runs, and is suspended again.",
 		Examples: `# Retry an execution now; 'executions list --state retrying' prints the IDs.
 			carillon executions retry "$EXECUTION_ID"`,
 		Flags:  []flags.Flag{flags.IdempotencyKey},

@@ -35,6 +35,8 @@ func Command() *cmd.Command {
 				Name: "list", Usage: "List executions",
 				Examples: `# List the executions in the mail queue that are waiting for a retry.
 					carillon executions list --queue mail --state retrying
+					# List the executions that sleep, or wait for a signal or a child.
+					carillon executions list --suspended
 					# List what became a dead letter in the last 12 hours, the latest first.
 					carillon executions list --state dead --since 12h --newest-first`,
 				Flags: []flags.Flag{
@@ -43,6 +45,7 @@ func Command() *cmd.Command {
 					flags.String("sequence-key", "List only executions with this sequence `KEY`, the unfinished ones in order").Sets("sequence_key"),
 					flags.String("state", "List only executions in this `STATE`: waiting, blocked, ready, running (leased, or a workflow run), "+
 						"retrying, succeeded, dead, cancelled, expired or skipped"),
+					flags.Bool("suspended", "List only executions that sleep or wait for a signal or child, which --state retrying leaves out").Sets("suspended"),
 					flags.String("kind", "List only executions of this `KIND`: schedule, trigger, backfill or step; finished steps are listed only with step").Sets("kind"),
 					flags.Labels("List only executions whose job has this label: `KEY=VALUE`, or KEY for any value; repeatable"),
 					flags.String("handler", "List only executions whose header 'handler' has this `NAME`").Sets("handler"),
@@ -55,7 +58,9 @@ func Command() *cmd.Command {
 				Action: cmd.Read(listExecutions),
 			},
 			stepsCommand(),
+			journalCommand(),
 			logsCommand(),
+			signalCommand(),
 			cancelCommand(),
 			retryCommand(),
 			waitExecutionCommand(),
@@ -90,11 +95,15 @@ func listExecutions(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	return List(ctx, c, "executions", &carillonv1.ListExecutionsRequest{
+	req := &carillonv1.ListExecutionsRequest{
 		State: state, Kind: kind, Label: c.StringSlice("label"), Handler: c.String("handler"), SequenceKey: c.String("sequence-key"),
 		FinishedSince: since, FinishedBefore: before, NewestFirst: c.Bool("newest-first"),
 		Stale: c.Stale, MaxStaleness: c.MaxStaleness,
-	})
+	}
+	if c.IsSet("suspended") {
+		req.Suspended = new(c.Bool("suspended"))
+	}
+	return List(ctx, c, "executions", req)
 }
 
 // lastWorker returns the worker that is running e, or else the one that ran its last attempt.
@@ -124,6 +133,8 @@ func List(
 	all := c.Client.ListExecutions(ctx, req)
 	if strings.EqualFold(c.String("state"), "running") {
 		all = listRunning(ctx, c.Client, req)
+	} else if req.State == carillonv1.ExecutionState_EXECUTION_STATE_RETRYING && req.Suspended == nil {
+		all = listRetrying(ctx, c.Client, req)
 	}
 	return cmd.ListNamed(c, name, all, header, runNames[*carillonv1.Execution](),
 		func(e *carillonv1.Execution) []string {
@@ -152,6 +163,24 @@ func listRunning(ctx context.Context, api *client.Client, req *carillonv1.ListEx
 		for e, err := range api.ListExecutions(ctx, req) {
 			// A server that is too old for this state has no runs.
 			if errors.Is(err, client.ErrFailedPrecondition) || !yield(e, err) {
+				return
+			}
+		}
+	}
+}
+
+// listRetrying lists the executions in the state RETRYING that are not suspended. It changes req.
+func listRetrying(ctx context.Context, api *client.Client, req *carillonv1.ListExecutionsRequest) iter.Seq2[*carillonv1.Execution, error] {
+	return func(yield func(*carillonv1.Execution, error) bool) {
+		req.Suspended = new(false)
+		isFirst := true
+		for e, err := range api.ListExecutions(ctx, req) {
+			if isFirst && errors.Is(err, client.ErrFailedPrecondition) { // a server that is too old for the filter suspends nothing
+				req.Suspended = nil
+				api.ListExecutions(ctx, req)(yield)
+				return
+			}
+			if isFirst = false; !yield(e, err) {
 				return
 			}
 		}

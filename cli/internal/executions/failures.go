@@ -62,7 +62,9 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 		}
 	}
 	header := []string{"TIME", "EXECUTION", "QUEUE", "ATTEMPT", "OUTCOME", "STATE", "WORKER", "ERROR"}
-	more, err := output.ListNamed(c.Print, "failures", failures, c.Int("limit"), header, runNames[*carillonv1.Failure](), failureCells)
+	states := NewStates(c)
+	cells := func(f *carillonv1.Failure) []string { return failureCells(f, states) }
+	more, err := output.ListNamed(c.Print, "failures", failures, c.Int("limit"), header, runNames[*carillonv1.Failure](), cells)
 	if err != nil {
 		return err
 	}
@@ -95,8 +97,8 @@ func readPastTime(ctx context.Context, c *cmd.Call, name string) (*timestamppb.T
 	return timestamppb.New(clock.GetTime().AsTime().Add(-ago)), nil
 }
 
-func failureCells(f *carillonv1.Failure) []string {
-	state := cell.EnumOrDash(f.GetState())
+func failureCells(f *carillonv1.Failure, states *States) []string {
+	state := states.Text(f.GetExecutionId(), f.GetState(), "")
 	return []string{
 		cell.Time(f.GetTime()), f.GetExecutionId(), cell.OrDash(f.GetQueue()), strconv.FormatUint(uint64(f.GetAttempt()), 10),
 		statename.Of(f.GetOutcome()), state, cell.OrDash(f.GetWorker()), cell.Error(f.GetError(), f.GetRedacted()),

@@ -61,7 +61,7 @@ func stateText(e *carillonv1.Execution) string {
 	if e.GetBlockedBy() != "" {
 		return statename.Of(e.GetState()) + " by " + e.GetBlockedBy()
 	}
-	return statename.Of(e.GetState()) + blocksText(e)
+	return statename.Execution(e) + blocksText(e)
 }
 
 // blocksText is the addition to the state of an execution that blocks jobs.
@@ -72,12 +72,13 @@ func blocksText(e *carillonv1.Execution) string {
 	return ", blocks " + statename.BlockedJobs(e.GetBlockedCount(), nil)
 }
 
-// attemptOf formats the number of e's attempt with the maximum, unless the two cannot be compared: requeues and snoozes allow more attempts.
+// attemptOf formats the number of e's attempt with the maximum, unless the two cannot be compared: requeues, snoozes and durable
+// steps allow more attempts.
 func attemptOf(e *carillonv1.Execution, separator string) string {
 	if isRun(e) {
 		return "-" // only its steps have attempts
 	}
-	if e.GetRequeuesTotal() > 0 || e.GetAttempt() > e.GetMaxAttempts() {
+	if e.GetRequeuesTotal() > 0 || e.GetHasJournal() || e.GetAttempt() > e.GetMaxAttempts() {
 		return fmt.Sprint(e.GetAttempt())
 	}
 	return fmt.Sprintf("%d%s%d", e.GetAttempt(), separator, e.GetMaxAttempts())
@@ -109,6 +110,9 @@ func requeueCells(r *carillonv1.Requeue, nominal *timestamppb.Timestamp) []strin
 	}
 	if len(r.GetRepeatedSteps()) > 0 {
 		notes = append(notes, "repeated "+strings.Join(r.GetRepeatedSteps(), " and "))
+	}
+	if len(r.GetForgotten()) > 0 {
+		notes = append(notes, "forgot "+strings.Join(r.GetForgotten(), " and "))
 	}
 	if r.GetToQueue() != "" {
 		notes = append(notes, "queue "+r.GetFromQueue()+" → "+r.GetToQueue())
@@ -148,13 +152,14 @@ func showErrors(w io.Writer, e *carillonv1.Execution) error {
 func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 	rows := [][]string{
 		{"id", e.GetId()}, {"job", e.GetJobId()}, {"tenant", e.GetTenant()}, {"queue", e.GetQueue()},
-		{"kind", statename.Of(e.GetKind())}, {"state", statename.Of(e.GetState())},
+		{"kind", statename.Of(e.GetKind())}, {"state", statename.Execution(e)},
 		{"nominal", cell.Time(e.GetNominalTime())},
 	}
 	rows = append(rows, cell.PresentRows([][]string{
 		{"blocks", statename.BlockedJobs(e.GetBlockedCount(), e.GetBlockedJobIds())},
 		{"attempt", attemptOf(e, " of ")}, {"sequence key", e.GetSequenceKey()}, {"blocked by", e.GetBlockedBy()},
 		{"run", e.GetRunId()}, {"step", e.GetStep()}, {"item", itemText(e)}, {"item value", e.GetItemValue()},
+		{"parent", e.GetParentId()}, {"child name", e.GetChildName()}, {"suspended at", e.GetSuspension().GetName()},
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
 		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
 		{"times out", cell.Time(e.GetAttemptDeadline())}, {"replaced by", e.GetReplacedBy()},
@@ -165,6 +170,9 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 	}
 	if isRun(e) {
 		rows = append(rows, []string{"steps", output.Suggest("executions steps", e.GetId())})
+	}
+	if e.GetHasJournal() {
+		rows = append(rows, []string{"journal", output.Suggest("executions journal", e.GetId())})
 	}
 	if e.GetHasLogs() {
 		rows = append(rows, []string{"logs", output.Suggest("executions logs", e.GetId())})
@@ -198,7 +206,7 @@ func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 	rows := [][]string{append(clock.Header("NOMINAL"), "KIND", "STATE", "ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR")}
 	for _, e := range sorted {
 		head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), statename.Of(e.GetKind()),
-			statename.Of(e.GetState()))
+			statename.Execution(e))
 		if len(e.GetAttempts()) == 0 {
 			started, ended := "-", "-"
 			if isRun(e) {
@@ -228,9 +236,12 @@ func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
 
 // attemptCells formats an attempt as a table row. Times on the same day as the nominal time omit the date.
 func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
-	nominal := e.GetNominalTime()
+	nominal, late := e.GetNominalTime(), a.GetLateness()
+	if e.GetHasJournal() && a.GetNumber() > 1 {
+		late = nil // it would include the sleeps and waits
+	}
 	return []string{
-		fmt.Sprint(a.GetNumber()), cell.TimeOnDay(nominal, a.GetStartTime()), cell.Duration(a.GetLateness()), cell.TimeOnDay(nominal, a.GetEndTime()),
+		fmt.Sprint(a.GetNumber()), cell.TimeOnDay(nominal, a.GetStartTime()), cell.Duration(late), cell.TimeOnDay(nominal, a.GetEndTime()),
 		statename.Of(a.GetOutcome()), cell.OrDash(a.GetWorker()), cell.Error(a.GetError(), e.GetRedacted()),
 	}
 }

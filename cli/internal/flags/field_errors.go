@@ -27,7 +27,7 @@ var resources = regexp.MustCompile(`^(job|queue|tenant|rule)\.`)
 // belongs to the flag of its parent.
 func ForField(field string, list []Flag, argsUsage string) string {
 	path := resources.ReplaceAllString(field, "")
-	if argument := strings.ToUpper(path); argument == argsUsage || "["+argument+"]" == argsUsage {
+	if argument := strings.ToUpper(path); slices.Contains(strings.Fields(argsUsage), argument) || "["+argument+"]" == argsUsage {
 		return argument
 	}
 	if strings.HasPrefix(path, "execution_ids[") && argsUsage == "[ID...]" {

@@ -127,5 +127,5 @@ func putJob(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	return c.Print.Message(res, append(jobRows(res.GetJob(), c.WhyHidden()), []string{"outcome", statename.Of(res.GetOutcome())}))
+	return c.Print.Message(res, append(jobRows(c, res.GetJob()), []string{"outcome", statename.Of(res.GetOutcome())}))
 }

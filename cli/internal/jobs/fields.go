@@ -8,6 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
@@ -61,13 +63,13 @@ var jobFields = slices.Concat([]flags.Flag{
 }, retry.Flags(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
-func jobRows(j *carillonv1.Job, whyHidden string) [][]string {
+func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 	var next, redacted [][]string
 	if j.GetNextTime() != nil {
 		next = schedules.NextRows(j.GetNextTimes(), j.GetFiresPerDay(), j.GetNextTime())
 	}
 	if j.GetRedacted() {
-		redacted = [][]string{cell.HiddenRow("payload, payload ref, headers and error text", whyHidden)}
+		redacted = [][]string{cell.HiddenRow("payload, payload ref, headers and error text", c.WhyHidden())}
 	}
 	return append([][]string{{"id", j.GetId()}, {"tenant", j.GetTenant()}, {"state", jobStateText(j)}}, cell.PresentRows(slices.Concat([][]string{
 		{"stopped by", strings.Join(j.GetStoppedBy(), ", ")},
@@ -78,7 +80,7 @@ func jobRows(j *carillonv1.Job, whyHidden string) [][]string {
 		{"schedule", schedules.Text(j.GetSchedule())},
 	}, schedules.Rows(j.GetSchedule()), next, [][]string{
 		{"runs", runsText(j)},
-		{"last run", lastRunText(j.GetLastRun())},
+		{"last run", lastRunText(j.GetLastRun(), executions.NewStates(c))},
 		{"last success", shownIf(j.GetLastSuccessTime() != nil, cell.Time(j.GetLastSuccessTime()))},
 		{"last failure", shownIf(j.GetLastFailureTime() != nil, cell.Time(j.GetLastFailureTime()))},
 		{"catch-up", cell.EnumOrDash(j.GetCatchUp())},

@@ -60,6 +60,7 @@ func Command() *cmd.Command {
 				Flags:  []flags.Flag{flags.IdempotencyKey},
 				Action: cmd.Remote(triggerJob),
 			},
+			signalCommand(),
 			{
 				Name: "history", Usage: "Show a job's executions, attempts and skipped occurrences", ArgsUsage: "ID",
 				Examples: `# Show up to 20 entries of a job's history.

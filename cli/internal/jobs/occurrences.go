@@ -61,7 +61,7 @@ func jobOccurrences(ctx context.Context, c *cmd.Call) error {
 			break
 		}
 	}
-	if err := c.Print.Message(all, occurrenceRows(all)); err != nil {
+	if err := c.Print.Message(all, occurrenceRows(all, executions.NewStates(c))); err != nil {
 		return err
 	}
 	if err := printCoverage(c, all, more); err != nil {
@@ -94,7 +94,7 @@ func printCoverage(c *cmd.Call, all *carillonv1.ListOccurrencesResponse, more bo
 	return err
 }
 
-func occurrenceRows(all *carillonv1.ListOccurrencesResponse) [][]string {
+func occurrenceRows(all *carillonv1.ListOccurrencesResponse, states *executions.States) [][]string {
 	clock := cell.LocalColumn{}
 	for _, o := range all.GetOccurrences() {
 		clock.See(o.GetTime(), o.GetLocal())
@@ -106,7 +106,7 @@ func occurrenceRows(all *carillonv1.ListOccurrencesResponse) [][]string {
 			rows = append(rows, append(row, fmt.Sprintf("%d until", o.GetCount()), cell.TimeOnDay(o.GetTime(), o.GetUntil())))
 			continue
 		}
-		state := cell.EnumOrDash(o.GetState())
+		state := states.Text(o.GetExecutionId(), o.GetState(), o.GetError())
 		rows = append(rows, append(row, state, cell.TimeOnDay(o.GetTime(), o.GetStartTime()), cell.Duration(o.GetLateness()),
 			cell.TimeOnDay(o.GetTime(), o.GetFinishTime()), cell.OrDash(o.GetExecutionId())))
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
@@ -55,16 +56,17 @@ func listJobs(ctx context.Context, c *cmd.Call) error {
 		return cell.JobName(j.GetSummary(), j.GetId())
 	}}
 	header := []string{"ID", "QUEUE", "STATE", "SCHEDULE", "NEXT", "RUNS", "LAST RUN"}
+	states := executions.NewStates(c)
 	return cmd.ListNamed(c, "jobs", jobs, header, names, func(j *carillonv1.Job) []string {
 		return []string{
 			j.GetId(), cell.OrDash(j.GetQueue()), jobStateText(j), schedules.Text(j.GetSchedule()),
-			cell.Time(j.GetNextTime()), runsText(j), lastRunCell(j.GetLastRun()),
+			cell.Time(j.GetNextTime()), runsText(j), lastRunCell(j.GetLastRun(), states),
 		}
 	})
 }
 
 // lastRunCell formats the state of a job's last run.
-func lastRunCell(r *carillonv1.LastRun) string {
+func lastRunCell(r *carillonv1.LastRun, states *executions.States) string {
 	switch {
 	case r == nil:
 		return "-"
@@ -75,7 +77,7 @@ func lastRunCell(r *carillonv1.LastRun) string {
 	case r.GetStartTime() == nil:
 		return statename.Of(r.GetState()) + " (never started)"
 	}
-	return statename.Of(r.GetState())
+	return states.Text(r.GetExecutionId(), r.GetState(), r.GetError())
 }
 
 // showJob prints the job that a call returned, or returns the call's error.
@@ -83,7 +85,7 @@ func showJob(c *cmd.Call, job *carillonv1.Job, err error) error {
 	if err != nil {
 		return err
 	}
-	return c.Print.Message(job, append(cell.NameRows(job.GetSummary(), job.GetId()), jobRows(job, c.WhyHidden())...))
+	return c.Print.Message(job, append(cell.NameRows(job.GetSummary(), job.GetId()), jobRows(c, job)...))
 }
 
 // runsText formats a recurring job's run count. It returns "-" for a one-shot job.
@@ -113,7 +115,7 @@ func jobStateText(j *carillonv1.Job) string {
 }
 
 // lastRunText formats a job's last run: its time, its verdict, the execution's state if that differs, and its error.
-func lastRunText(r *carillonv1.LastRun) string {
+func lastRunText(r *carillonv1.LastRun, states *executions.States) string {
 	switch {
 	case r == nil:
 		return ""
@@ -126,7 +128,7 @@ func lastRunText(r *carillonv1.LastRun) string {
 	if r.GetLocal() != text {
 		text += "  " + r.GetLocal()
 	}
-	verdict, state := statename.Of(r.GetVerdict()), statename.Of(r.GetState())
+	verdict, state := statename.Of(r.GetVerdict()), states.Text(r.GetExecutionId(), r.GetState(), r.GetError())
 	if text += "  " + verdict; state != verdict {
 		text += ", " + state
 	}

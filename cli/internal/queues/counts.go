@@ -48,6 +48,17 @@ func sequenceTexts(b *carillonv1.QueueBacklog) (blocked, stalled string) {
 	return cell.Count(b.Blocked, b.BlockedIsMore), cell.Count(b.StalledSequences, b.StalledSequencesIsMore)
 }
 
+// suspendedText formats a queue's number of suspended executions, with a dash for none as in sequenceTexts.
+func suspendedText(b *carillonv1.QueueBacklog) string {
+	switch {
+	case b == nil:
+		return cell.Hidden
+	case b.Suspended == 0 && !b.SuspendedIsMore:
+		return "-"
+	}
+	return cell.Count(b.Suspended, b.SuspendedIsMore)
+}
+
 // warnOfStalledSequences follows a table with a warning for each queue in which a dead letter has stopped a sequence.
 func warnOfStalledSequences(c *cmd.Call, queues ...*carillonv1.Queue) {
 	for _, q := range queues {
@@ -68,7 +79,7 @@ func countRows(b *carillonv1.QueueBacklog) [][]string {
 	return append([][]string{
 		{"ready", readyText(b)}, {"running", running}, {"retrying", retrying}, {"dead", dead},
 		{"oldest ready", cell.Time(b.GetOldestReadyTime())}, {"claims waiting", fmt.Sprint(b.GetWaitingClaims())},
-	}, cell.PresentRows([][]string{{"blocked", blocked}, {"stalled sequences", stalled}})...)
+	}, cell.PresentRows([][]string{{"blocked", blocked}, {"stalled sequences", stalled}, {"suspended", suspendedText(b)}})...)
 }
 
 // countNotes collects what must be said about the counts in a table.
@@ -79,7 +90,7 @@ type countNotes struct {
 
 func (n *countNotes) see(b *carillonv1.QueueBacklog) {
 	n.isCapped = n.isCapped || b.GetReadyIsMore() || b.GetRunningIsMore() || b.GetRetryingIsMore() || b.GetDeadIsMore() ||
-		b.GetBlockedIsMore() || b.GetStalledSequencesIsMore()
+		b.GetBlockedIsMore() || b.GetStalledSequencesIsMore() || b.GetSuspendedIsMore()
 	if at := b.GetCountTime(); at != nil && (n.oldest == nil || at.AsTime().Before(n.oldest.AsTime())) {
 		n.oldest = at
 	}

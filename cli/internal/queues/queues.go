@@ -146,7 +146,7 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 	})
 	header := []string{
 		"NAME", "READY", "OLDEST READY", "CLAIMS WAITING", "PAUSED", "DRAINING", "RETENTION", "DEAD RETENTION", "VERSION", "LIMITS",
-		"RUNNING", "RETRYING", "DEAD", "BLOCKED", "STALLED SEQUENCES",
+		"RUNNING", "RETRYING", "DEAD", "BLOCKED", "STALLED SEQUENCES", "SUSPENDED",
 	}
 	var notes countNotes
 	var stalled []*carillonv1.Queue
@@ -168,7 +168,7 @@ func listQueues(ctx context.Context, c *cmd.Call) error {
 		return []string{
 			q.GetName(), ready, oldest, claims,
 			settings.PausedText(q.GetPaused(), q.GetPauseReason()), drainingText(q), cell.Duration(q.GetRetention()), cell.Duration(q.GetDeadRetention()), version,
-			queueLimitsText(q), running, retrying, dead, blocked, sequences,
+			queueLimitsText(q), running, retrying, dead, blocked, sequences, suspendedText(b),
 		}
 	})
 	if err != nil {

@@ -24,6 +24,7 @@ type clients struct {
 	Events     api.EventServiceClient
 	Executions api.ExecutionServiceClient
 	Jobs       api.JobServiceClient
+	Journals   api.JournalServiceClient
 	Pauses     api.PauseServiceClient
 	Queues     api.QueueServiceClient
 	Scaling    api.ScalingServiceClient
@@ -43,6 +44,7 @@ func newClients(handler http.Handler) *clients {
 		Events:     api.NewEventServiceClient(t, base, uncompressed),
 		Executions: api.NewExecutionServiceClient(t, base, uncompressed),
 		Jobs:       api.NewJobServiceClient(t, base, uncompressed),
+		Journals:   api.NewJournalServiceClient(t, base, uncompressed),
 		Pauses:     api.NewPauseServiceClient(t, base, uncompressed),
 		Queues:     api.NewQueueServiceClient(t, base, uncompressed),
 		Scaling:    api.NewScalingServiceClient(t, base, uncompressed),

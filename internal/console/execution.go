@@ -26,6 +26,8 @@ type executionView struct {
 	OmittedAttempts uint64
 	LastError       errorText
 	Logs            logsView
+	// Journal is set if the execution has durable steps or signals.
+	Journal *journalView
 	// Graph is set for a workflow run, which has no attempts or logs of its own.
 	Graph *stepGraph
 	// Repair is set for a dead letter that the visitor may requeue.
@@ -90,7 +92,7 @@ func executionPage(r *request) error {
 		IsUnfinished:    e.State < v1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
 		IsBackfill:      e.Kind == v1.ExecutionKind_EXECUTION_KIND_BACKFILL,
 		HasSucceeded:    e.State == v1.ExecutionState_EXECUTION_STATE_SUCCEEDED,
-		CanRetry:        canWrite && e.State == v1.ExecutionState_EXECUTION_STATE_RETRYING,
+		CanRetry:        canWrite && e.State == v1.ExecutionState_EXECUTION_STATE_RETRYING && e.Suspension == nil,
 		CanRequeue:      r.can(access.Operate, e.Tenant, e.Queue) && e.State == v1.ExecutionState_EXECUTION_STATE_DEAD && !isStep(e),
 	}
 	page.CanCancel, page.CanStopBackfill = canWrite && page.IsUnfinished && !e.CancelRequested, canWrite && page.IsUnfinished && page.IsBackfill
@@ -108,18 +110,25 @@ func executionPage(r *request) error {
 	if e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED || e.CancelRequested || hasTimedOut {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
 	}
-	for _, a := range slices.Backward(e.Attempts) {
-		row := attemptRow{Attempt: a, Status: badgeOf(a.Outcome).because(attemptReasons[a.Outcome]), RunTime: formatElapsed(a.StartTime, a.EndTime)}
-		row.Failure = errorText{ID: fmt.Sprintf("error-%d-%d", a.FencingNumber, a.Outcome), Text: a.Error}
-		if a.Outcome != v1.Outcome_OUTCOME_UNSPECIFIED && a.Outcome != v1.Outcome_OUTCOME_SUCCEEDED {
-			row.Failure.protection = page.Protection
-		}
-		page.AttemptRows = append(page.AttemptRows, row)
-	}
+	page.AttemptRows, page.Journal = attemptRows(e, page.Protection), loadJournal(r, e)
 	if page.Logs, err = logsOf(r, e, page.Protection); err != nil {
 		return err
 	}
 	return r.render("execution", "Execution of "+truncate(140, jobtitle.Of(e.JobSummary, e.JobId)), page)
+}
+
+func attemptRows(e *v1.Execution, p protection) (rows []attemptRow) {
+	for _, a := range slices.Backward(e.Attempts) {
+		row := attemptRow{Attempt: a, Status: badgeOf(a.Outcome).because(attemptReasons[a.Outcome]), RunTime: formatElapsed(a.StartTime, a.EndTime)}
+		row.Failure = errorText{ID: fmt.Sprintf("error-%d-%d", a.FencingNumber, a.Outcome), Text: a.Error}
+		if a.Outcome == v1.Outcome_OUTCOME_SNOOZED && e.HasJournal {
+			row.Status.Reason = "The handler began to sleep or wait, which is not a failure."
+		} else if a.Outcome != v1.Outcome_OUTCOME_UNSPECIFIED && a.Outcome != v1.Outcome_OUTCOME_SUCCEEDED {
+			row.Failure.protection = p
+		}
+		rows = append(rows, row)
+	}
+	return rows
 }
 
 func (r *request) executionAddress() string { return r.link("execution", "id", r.value("id")) }
@@ -175,6 +184,8 @@ func cancelEffect(e *v1.Execution) string {
 		return "No further step starts, and the workers of running steps are asked to stop. Only cleanup steps still run."
 	case isStep(e):
 		return effect + " Its step fails, so its workflow run becomes a dead letter."
+	case e.HasJournal:
+		return effect + " Any unfinished children are cancelled too."
 	}
 	return effect
 }
@@ -182,7 +193,7 @@ func cancelEffect(e *v1.Execution) string {
 func requeueExecution(r *request) error {
 	res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
 		ExecutionIds: []string{r.value("id")}, RequestId: r.requestID(), RequestedBy: r.actorName(),
-		UseCurrentDefinition: r.value(currentDefinitionField) != "", RepeatSteps: r.form["repeat_step"],
+		UseCurrentDefinition: r.value(currentDefinitionField) != "", RepeatSteps: r.form["repeat_step"], Forget: r.form["forget"],
 	})
 	if err != nil {
 		return err

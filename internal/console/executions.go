@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
@@ -14,6 +15,9 @@ import (
 // failuresTab is the value of the parameter "state" that lists failed attempts instead of executions.
 const failuresTab = "failures"
 
+// suspendedTab is the value that lists suspended executions, which the tab of their state RETRYING leaves out.
+const suspendedTab = "suspended"
+
 // executionList is the data of the page "executions".
 type executionList struct {
 	listing
@@ -21,9 +25,10 @@ type executionList struct {
 	Empty      string
 	Executions []executionRow
 	// Failures is set on the tab of failed attempts.
-	IsFailures bool
-	Failures   []*v1.Failure
-	IsDead     bool
+	IsFailures  bool
+	Failures    []*v1.Failure
+	IsDead      bool
+	isSuspended bool
 }
 
 // executionRow is an execution with the event that matters most in its state, such as "Started", and that event's time.
@@ -53,13 +58,16 @@ var emptyExecutionLists = map[v1.ExecutionState]string{
 }
 
 func executionsPage(r *request) error {
-	list := executionList{IsFailures: r.value("state") == failuresTab}
+	list := executionList{IsFailures: r.value("state") == failuresTab, isSuspended: r.value("state") == suspendedTab}
 	var state v1.ExecutionState
 	var err error
-	if !list.IsFailures {
+	if list.isSuspended {
+		state = v1.ExecutionState_EXECUTION_STATE_RETRYING
+	} else if !list.IsFailures {
 		state, err = enumFilter[v1.ExecutionState](r.value("state"), "state")
 	}
-	list.addStateTabs(r, state, !list.IsFailures)
+	list.addStateTabs(r, state, !list.IsFailures && !list.isSuspended)
+	list.addTab(r, "Suspended", suspendedTab, list.isSuspended)
 	list.addTab(r, "Recent failures", failuresTab, list.IsFailures)
 	if list.IsFailures {
 		err = list.readFailures(r)
@@ -76,6 +84,7 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 		JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
 		Label: l.labelFilter(r),
 	}
+	l.filterSuspended(req)
 	var kindErr, deadErr, periodErr error
 	req.Kind, kindErr = enumFilter[v1.ExecutionKind](l.filter(r, listFilter{
 		Name: "kind", Label: "Started by",
@@ -95,7 +104,7 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	}
 	executions, err := fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
 		req.PageToken, req.PageSize = token, size
-		res, err := call(r, r.api.Executions.ListExecutions, req)
+		res, err := listExecutions(r, req)
 		l.noteReach(res)
 		return res.GetExecutions(), res.GetNextPageToken(), err
 	})
@@ -110,6 +119,25 @@ func (l *executionList) readExecutions(r *request, state v1.ExecutionState) erro
 	}
 	slices.SortStableFunc(l.Executions, func(a, b executionRow) int { return order * compareTimes(a.EventTime, b.EventTime) })
 	return err
+}
+
+// filterSuspended divides the state RETRYING between its own tab and that of suspended executions.
+func (l *executionList) filterSuspended(req *v1.ListExecutionsRequest) {
+	if req.State == v1.ExecutionState_EXECUTION_STATE_RETRYING {
+		req.Suspended = new(l.isSuspended)
+	}
+	if l.isSuspended {
+		l.Empty = "No handler is sleeping, or waiting for a signal or a child."
+	}
+}
+
+func listExecutions(r *request, req *v1.ListExecutionsRequest) (*v1.ListExecutionsResponse, error) {
+	res, err := call(r, r.api.Executions.ListExecutions, req)
+	if connect.CodeOf(err) == connect.CodeFailedPrecondition && req.Suspended != nil && !*req.Suspended {
+		req.Suspended = nil // a cluster that is too old for the filter suspends nothing
+		return call(r, r.api.Executions.ListExecutions, req)
+	}
+	return res, err
 }
 
 // filterFinished adds the filters and the order that apply only to finished executions.
@@ -175,6 +203,9 @@ func newExecutionRow(e *v1.Execution) executionRow {
 		row.Event, row.EventTime = "Due", cmp.Or(e.NextTime, e.NominalTime)
 	case v1.ExecutionState_EXECUTION_STATE_RETRYING:
 		row.Event, row.EventTime = "Retry", e.NextTime
+		if e.Suspension != nil {
+			row.Event = "Resumes"
+		}
 	case v1.ExecutionState_EXECUTION_STATE_LEASED, v1.ExecutionState_EXECUTION_STATE_RUNNING:
 		row.Event, row.EventTime = "Started", e.StartTime
 		if n := len(e.Attempts); n > 0 {

@@ -33,6 +33,11 @@ func (r *request) explain(jobID, executionID string) (shown []explanation) {
 	return shown
 }
 
+// IsSuspension reports whether the handler itself chose to wait, which is no cause for a warning.
+func (e explanation) IsSuspension() bool {
+	return e.Reason == v1.Reason_REASON_SLEEPING || e.Reason == v1.Reason_REASON_SIGNAL || e.Reason == v1.Reason_REASON_CHILDREN
+}
+
 // setbacks are the past outcomes that are worth a notice.
 var setbacks = map[v1.Reason]bool{
 	v1.Reason_REASON_DEAD_LETTER: true, v1.Reason_REASON_EXPIRED: true, v1.Reason_REASON_MISSED: true, v1.Reason_REASON_OVERLAP: true,

@@ -34,6 +34,7 @@ var templateFuncs = template.FuncMap{
 	"plain":    attemptlog.Plain,
 	"plural":   plural,
 	"sentence": sentence,
+	"stateOf":  executionState,
 	"truncate": truncate,
 }
 

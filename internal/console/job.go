@@ -17,9 +17,8 @@ import (
 // jobView is the data of a job's page. Exactly one of Timeline, Settings and Changes is set.
 type jobView struct {
 	*v1.Job
-	Status     badge
-	InWords    string
-	LastStatus badge
+	Status  badge
+	InWords string
 	// JobZone is the time zone of a cron schedule, and otherwise the visitor's.
 	JobZone                                    string
 	NextRuns                                   []nextRun
@@ -30,6 +29,10 @@ type jobView struct {
 	DefinedSteps []definedStep
 	// ContinuesOnFailure is set if the later jobs of its sequence do not wait for its dead letter.
 	ContinuesOnFailure bool
+
+	// Execution and Journal are those of a one-shot job, if it has them. They are set only with Timeline.
+	Execution *v1.Execution
+	Journal   *journalView
 
 	Timeline *timeline
 	Settings *jobSettings
@@ -53,7 +56,7 @@ func jobPage(r *request) error {
 	page := jobView{
 		Job: job, Status: jobStatus(job), JobZone: zone.Name(), IsRecurring: isRecurring(job),
 		IsPaused: job.State == v1.JobState_JOB_STATE_PAUSED, IsDeleted: job.State == v1.JobState_JOB_STATE_DELETED,
-		CanPause: job.State == v1.JobState_JOB_STATE_ACTIVE, LastStatus: stateOutcome(job.LastRun.GetState()),
+		CanPause:     job.State == v1.JobState_JOB_STATE_ACTIVE,
 		DefinedSteps: definedSteps(job), ContinuesOnFailure: job.SequenceOnFailure == v1.SequenceOnFailure_SEQUENCE_ON_FAILURE_CONTINUE,
 	}
 	if !page.IsDeleted {
@@ -77,6 +80,10 @@ func jobPage(r *request) error {
 	}
 	if err != nil {
 		return err
+	}
+	if page.Timeline != nil && job.Schedule.GetAt() != nil {
+		page.Execution = r.scheduledExecution(job, page.Timeline.Rows)
+		page.Journal = loadJournal(r, page.Execution)
 	}
 	return r.render("job", "Job "+truncate(140, jobtitle.Of(job.Summary, job.Id)), page)
 }

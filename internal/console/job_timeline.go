@@ -240,7 +240,9 @@ func (t jobTimeline) rows(list []*v1.Occurrence) []timelineRow {
 			Occurrence: o, Outcome: occurrenceOutcome(o, t.r.now), Origin: originOf(o.Kind), InJobZone: formatWithOffset(o.Time, t.zone),
 			UntilInJobZone: formatWithOffset(o.Until, t.zone), RunTime: formatElapsed(o.StartTime, o.FinishTime),
 		}
-		if o.State == v1.ExecutionState_EXECUTION_STATE_DEAD || o.State == v1.ExecutionState_EXECUTION_STATE_RETRYING ||
+		if current := t.r.runState(o.ExecutionId, o.State, o.Error); current != stateOutcome(o.State) {
+			row.Outcome = current
+		} else if o.State == v1.ExecutionState_EXECUTION_STATE_DEAD || o.State == v1.ExecutionState_EXECUTION_STATE_RETRYING ||
 			o.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED {
 			row.Failure = errorText{
 				ID: fmt.Sprintf("error-%d-%s", o.State, o.ExecutionId), Text: truncate(200, o.Error),

@@ -79,7 +79,7 @@ func occurrenceOutcome(o *v1.Occurrence, now time.Time) badge {
 
 // executionOutcome explains the state of an execution.
 func executionOutcome(e *v1.Execution) badge {
-	out := stateOutcome(e.State)
+	out := executionState(e)
 	switch {
 	case e.State == v1.ExecutionState_EXECUTION_STATE_LEASED && e.CancelRequested:
 		return badge{out.Label + ", cancel requested", "warn", "Its worker learns that it was cancelled with its next heartbeat, and there will be no further attempt."}
@@ -89,6 +89,8 @@ func executionOutcome(e *v1.Execution) badge {
 		out.Reason = "It failed, and will not be tried again unless its run is requeued."
 	case e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED && isStep(e):
 		out.Reason = "It was cancelled by a user, or because its run was stopped."
+	case e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED && e.ParentId != "":
+		out.Reason = "It was cancelled by a user, or because its parent ended."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_POISONED:
 		out.Reason = "Several workers in a row stopped responding while they ran it, so it may be crashing them. It runs again only if it is requeued."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_RESTORED:

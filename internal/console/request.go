@@ -44,6 +44,8 @@ type request struct {
 	// principal is nil until the visitor has been identified.
 	principal  *access.Principal
 	hasSession bool
+	// peeked has the results of peekExecution. Only the goroutine of the page uses it.
+	peeked map[string]*v1.Execution
 }
 
 func (c *console) newRequest(ctx context.Context, w http.ResponseWriter, in *http.Request, name string) *request {
@@ -51,7 +53,7 @@ func (c *console) newRequest(ctx context.Context, w http.ResponseWriter, in *htt
 	query := in.URL.Query()
 	return &request{
 		api: c.api, ctx: who.bind(ctx), tenant: cmp.Or(query.Get("tenant"), defaultTenant), now: time.Now(), zone: viewerZone(in), form: query,
-		console: c, w: w, in: in, name: name, caller: who,
+		console: c, w: w, in: in, name: name, caller: who, peeked: map[string]*v1.Execution{},
 	}
 }
 

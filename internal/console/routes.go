@@ -43,6 +43,8 @@ func init() {
 		"execution-retry":     {action: retryExecution, section: "executions"},
 		"execution-cancel":    {action: cancelExecution, section: "executions"},
 		"execution-requeue":   {action: requeueExecution, section: "executions"},
+		"execution-signal":    {action: signalExecution, section: "executions"},
+		"journal-download":    {page: downloadJournalValue},
 		"step-items":          {page: stepItemsPage, section: "executions", allowsStale: true},
 		"download":            {page: downloadValue},
 

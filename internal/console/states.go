@@ -15,12 +15,12 @@ type badge struct{ Label, Tone, Reason string }
 
 // tones colors the words of package statename. The others are neutral.
 var tones = map[string]string{
-	"active": "good", "succeeded": "good", "up": "good",
+	"active": "good", "succeeded": "good", "up": "good", "done": "good",
 	"ready": "accent", "queued": "accent", "change": "accent",
 	"running": "violet", "draining": "violet", "poisoned": "violet", "access": "violet",
 	"paused": "warn", "retrying": "warn", "expired": "warn", "late": "warn", "restored": "warn", "purge": "warn", "recovery": "warn",
 	"dead": "bad", "failed": "bad", "failed-final": "bad", "lost": "bad", "timed-out": "bad", "denial": "bad",
-	"blocked": "warn", "step-failed": "bad", "failing": "bad",
+	"blocked": "warn", "step-failed": "bad", "failing": "bad", "too-large": "bad",
 }
 
 var wordSeparators = strings.NewReplacer("-", " ", ",", ", ", ":", ": ")

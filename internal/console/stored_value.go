@@ -116,14 +116,18 @@ func downloadValue(r *request) error {
 		values, isRedacted = map[string][]byte{"payload": res.Job.Payload}, res.Job.Redacted
 	}
 	data, exists := values[field]
-	switch {
-	case !exists:
+	if !exists {
 		return badInput("there is no value %.100q to download", field)
-	case isRedacted:
+	}
+	return r.sendValue(field, data, isRedacted)
+}
+
+func (r *request) sendValue(filename string, data []byte, isRedacted bool) error {
+	if isRedacted {
 		return connect.NewError(connect.CodePermissionDenied, errors.New("a download needs permission to read payloads"))
 	}
 	r.w.Header().Set("Content-Type", "application/octet-stream")
-	r.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": field}))
+	r.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": filename}))
 	_, _ = r.w.Write(data) // an error means that the visitor has gone
 	return nil
 }

@@ -1,0 +1,165 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
+	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+const (
+	// journalPageField has the page token of a journal. A job's page uses pageTokenField for its timeline.
+	journalPageField = "journal"
+	// maxShownEntryText limits the characters that the table shows of a value. The rest can be downloaded.
+	maxShownEntryText = 300
+)
+
+// journalView is the data of the parts in parts-journal.html: one page of an execution's journal.
+type journalView struct {
+	Execution              *v1.Execution
+	Rows                   []journalRow
+	Total, PendingChildren uint32
+	Pager                  pager
+	// Forgettable names the rows that a requeue can remove.
+	Forgettable []string
+	CanSignal   bool
+	// Problem is set if the entries could not be read.
+	Problem *problem
+}
+
+type journalRow struct {
+	*v1.JournalEntry
+	// ID is the id of the element with the value. It changes when the value may have changed.
+	ID                      string
+	Detail, Value, Download string
+	protection
+}
+
+// loadJournal returns nil if e is nil or has no journal.
+func loadJournal(r *request, e *v1.Execution) *journalView {
+	if !e.GetHasJournal() {
+		return nil
+	}
+	token := r.value(journalPageField)
+	res, err := call(r, r.api.Journals.GetJournal, &v1.GetJournalRequest{Id: e.Id, PageToken: token})
+	acceptsSignals := e.State < v1.ExecutionState_EXECUTION_STATE_SUCCEEDED || e.State == v1.ExecutionState_EXECUTION_STATE_DEAD
+	j := &journalView{
+		Execution: e, Total: res.GetTotalEntries(), PendingChildren: res.GetPendingChildren(), Problem: problemOf(err),
+		CanSignal: acceptsSignals && r.can(access.Write, e.Tenant, e.Queue),
+	}
+	if token != "" {
+		j.Pager.First = r.here(journalPageField, "") + "#journal"
+	}
+	if next := res.GetNextPageToken(); next != "" {
+		j.Pager.Next = r.here(journalPageField, next) + "#journal"
+	}
+	for _, entry := range res.GetEntries() {
+		j.Rows = append(j.Rows, newJournalRow(r, e, entry))
+		isPendingChild := entry.ChildJobId != "" && entry.State == v1.JournalState_JOURNAL_STATE_PENDING
+		if entry.Kind != v1.JournalKind_JOURNAL_KIND_SIGNAL && !isPendingChild {
+			j.Forgettable = append(j.Forgettable, entry.Name)
+		}
+	}
+	return j
+}
+
+func newJournalRow(r *request, e *v1.Execution, entry *v1.JournalEntry) journalRow {
+	mayHaveValue := entry.Kind != v1.JournalKind_JOURNAL_KIND_SLEEP && entry.State != v1.JournalState_JOURNAL_STATE_PENDING
+	row := journalRow{
+		JournalEntry: entry, ID: fmt.Sprintf("entry-%d-%d-%d", e.RequeuesTotal, entry.Position, entry.State), Detail: statename.EntryDetail(entry),
+		protection: r.protectionOf(entry.Redacted && mayHaveValue, e.Tenant, e.Queue),
+	}
+	if isPlainText(entry.Result) {
+		row.Value = truncate(maxShownEntryText, string(entry.Result))
+	}
+	if row.Value != string(entry.Result) {
+		row.Download = r.link("journal-download", "id", e.Id, journalPageField, r.value(journalPageField), "position", fmt.Sprint(entry.Position))
+	}
+	return row
+}
+
+// downloadJournalValue sends the value of a journal entry as a file.
+func downloadJournalValue(r *request) error {
+	res, err := call(r, r.api.Journals.GetJournal, &v1.GetJournalRequest{Id: r.value("id"), PageToken: r.value(journalPageField)})
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(res.Entries, func(entry *v1.JournalEntry) bool { return fmt.Sprint(entry.Position) == r.value("position") })
+	if i < 0 {
+		return badInput("this page of the journal has no such entry; reload the execution's page")
+	}
+	return r.sendValue("value", res.Entries[i].Result, res.Entries[i].Redacted)
+}
+
+func signalExecution(r *request) (err error) {
+	req := &v1.SignalExecutionRequest{Id: r.value("id"), Name: r.form.Get("name")} // a name may begin or end with a space
+	if text := r.value("payload"); text != "" {
+		if req.Payload, err = userinput.CompactJSON([]byte(text)); err != nil {
+			return badInput("the payload %v; put text in double quotes", err)
+		}
+	}
+	if _, err := call(r, r.api.Journals.SignalExecution, req); err != nil {
+		return err
+	}
+	return r.done(r.back(r.executionAddress()), "The signal %s was sent.", jobtitle.Line(req.Name))
+}
+
+// scheduledExecution returns the execution of a one-shot job, or nil if it has none that can be read.
+func (r *request) scheduledExecution(job *v1.Job, rows []timelineRow) *v1.Execution {
+	id := job.LastRun.GetExecutionId()
+	for _, row := range rows { // a job that is not due has no last run, but it can have signals
+		if row.Kind == v1.ExecutionKind_EXECUTION_KIND_SCHEDULE {
+			id = cmp.Or(id, row.ExecutionId)
+		}
+	}
+	if id == "" {
+		return nil
+	}
+	return r.peekExecution(id)
+}
+
+// peekExecution reads an execution at most once for a page that also works without it. It returns nil after an error.
+func (r *request) peekExecution(id string) *v1.Execution {
+	e, isKnown := r.peeked[id]
+	if !isKnown {
+		res, _ := callRedacted(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: id})
+		e = res.GetExecution()
+		r.peeked[id] = e
+	}
+	return e
+}
+
+// runState presents the state of a last run, an occurrence or a failure. Those do not say whether an execution is suspended, so it
+// reads one that may be. currentError is the execution's error, if that is known: a suspended execution has none.
+func (r *request) runState(id string, state v1.ExecutionState, currentError string) badge {
+	if state != v1.ExecutionState_EXECUTION_STATE_RETRYING || currentError != "" {
+		return stateOutcome(state)
+	}
+	if e := r.peekExecution(id); e != nil {
+		return executionState(e)
+	}
+	return badge{Label: labelOf(statename.RetryingOrSuspended), Tone: "neutral"}
+}
+
+// RunState is request.runState for templates.
+func (v view) RunState(id string, state v1.ExecutionState, currentError string) badge {
+	return v.r.runState(id, state, currentError)
+}
+
+// executionState presents the state of an execution. The names of awaited signals can be long, so only the reason has them.
+func executionState(e *v1.Execution) badge {
+	s := e.Suspension
+	if s == nil {
+		return stateOutcome(e.State)
+	}
+	label := "Waiting for a signal"
+	if len(s.Signals) == 0 {
+		label = labelOf(statename.Execution(e))
+	}
+	return badge{Label: label, Tone: "neutral", Reason: "It is " + statename.Execution(e) + ", and occupies no worker."}
+}

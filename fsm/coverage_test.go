@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -94,6 +95,16 @@ func (c coverage) addWorkflows(s *memState) {
 			note("a fan-out over integers", p.Succeeded > 1 && p.Offset == 0)
 			note("a step with invalid input", p.State == storagev1.StepState_STEP_STATE_FAILED && p.Failed == 0)
 			note("a step that succeeded after a requeue", p.Generation > 0 && p.Succeeded > 0)
+		}
+		return true
+	})
+}
+
+// addJournals notes the kinds of journal entries that a shard has.
+func (c coverage) addJournals(s *memState) {
+	rows.ScanPrefix(s, keys.JournalAt(nil), func(key, _ []byte) bool {
+		if _, index, _ := keys.ParseJournal(key); len(index) < len(key) {
+			c[protoreflect.Name(rows.Get[storagev1.JournalEntry](s, key).Kind.String())] = true
 		}
 		return true
 	})

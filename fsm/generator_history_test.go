@@ -11,7 +11,7 @@ import (
 
 // history plays a shard's life up to MaxLevel: traffic at each level on the way and then, in random order and with traffic between
 // them, a restore that is released in the given mode, the deletion of a tenant, and repairs. Each stretch of traffic has about n
-// entries.
+// entries. It ends with durable steps.
 func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	for r.play(n); r.m.Meta().Level < MaxLevel; r.play(n) {
 		r.entry(raiseTo(r.m.Meta().Level + 1))
@@ -27,6 +27,8 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	}
 	r.deleteAndUndelete(t, n/5)
 	r.moveBacklog()
+	r.hasJournals = true
+	r.play(n / 3)
 }
 
 // cancelNewBackfill starts a backfill and cancels it. A random cancellation seldom names one that exists.

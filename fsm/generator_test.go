@@ -23,6 +23,8 @@ type recorder struct {
 	resumedMS int64
 	// usage is a count that has not been proposed yet.
 	usage *storagev1.CountUsage
+	// hasJournals adds durable steps to the traffic.
+	hasJournals bool
 }
 
 // newRecorder returns an empty shard that has a leader and is at a level.
@@ -120,6 +122,9 @@ func (r *recorder) command() *storagev1.Command {
 		if total += d.weight; r.rng.IntN(total) < d.weight {
 			draw = d.draw
 		}
+	}
+	if r.hasJournals && r.oneIn(3) {
+		draw = (*recorder).durableCommand
 	}
 	cmd := draw(r)
 	if r.oneIn(4) {

@@ -73,6 +73,7 @@ func recordRepairs(t *testing.T) *recorder {
 	for _, p := range plantings {
 		left = append(left, p.plant)
 	}
+	sh.hasJournals = true
 	sh.play(100)
 	for range 40 {
 		left = slices.DeleteFunc(left, func(plant func(*memState) bool) bool {

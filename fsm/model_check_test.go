@@ -62,6 +62,7 @@ func (m *modelTest) check(*rapid.T) {
 	m.checkCounts()
 	m.checkAudit()
 	m.checkLogs()
+	m.checkJournals()
 	checkInvariants(m.t, m.s)
 	m.events.compare(m.t, m.s)
 }

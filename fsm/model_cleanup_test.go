@@ -20,9 +20,9 @@ func (e *modelExecution) isCleaningUp() bool {
 		slices.ContainsFunc(e.steps, func(s *storagev1.Step) bool { return s.When == whenCleanup })
 }
 
-// mustStop reports whether e is a step that its run no longer wants.
+// mustStop reports whether e is a step that its run no longer wants, or an orphan.
 func (e *modelExecution) mustStop() bool {
-	return e.run != nil && e.run.isStopped() && !(e.cleansUp && e.run.isCleaningUp())
+	return e.run != nil && e.run.isStopped() && !(e.cleansUp && e.run.isCleaningUp()) || e.job.isOrphan()
 }
 
 // delaysCleanup reports whether the cleanup steps after s have to wait for it in a stopped run.

@@ -46,6 +46,10 @@ type modelExecution struct {
 	limit    modelRunLimit
 	// needsCleanup is set for a run once a step has been leased or it was requeued, and cleansUp for a cleanup step.
 	needsCleanup, cleansUp bool
+
+	// awaited are the pending entries that the report on its latest lease waits for.
+	awaited   []*modelEntry
+	awaitsAll bool
 }
 
 func (e *modelExecution) isLive() bool {

@@ -66,6 +66,10 @@ type modelJob struct {
 	movedTo   uint64 // its position, if that is not its incarnation
 	continues bool
 
+	// parent is set for a child, and hasReported once the parent has its outcome.
+	parent      *modelExecution
+	hasReported bool
+
 	// A one-shot job is waiting until it fires.
 	oneShot, waiting bool
 	at               int64

@@ -68,7 +68,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 			l.limit, l.deadline = m.now+timeout, min(l.deadline, m.now+timeout)
 		}
 		m.leases = append(m.leases, l)
-		e.attempt++
+		e.attempt, e.awaited = e.attempt+1, nil
 		l.attempt, l.maxAttempts = e.attempt, e.maxAttempts
 		if e.followsQueue {
 			l.maxAttempts = max(cmp.Or(m.queueAttempts, e.maxAttempts), e.attempt-e.base)
@@ -199,7 +199,7 @@ func reportCommand(c *storagev1.Completion) *storagev1.Command {
 func (m *modelTest) complete(e *modelExecution) { m.report(e, m.drawReport(e.lease)) }
 
 func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
-	if e.run != nil && c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
+	if (e.run != nil || e.job.parent != nil) && c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
 		c.Result = []byte(m.drawResult())
 	}
 	l := e.lease
@@ -218,6 +218,8 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 		if delay > 0 {
 			e.state, e.readyAt = "retrying", m.now+delay
 		}
+	case len(c.Awaits) > 0:
+		m.suspend(e, c)
 	case c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED:
 		e.state, e.readyAt, e.base = "retrying", m.now+c.RetryAfterMs, e.base+1
 	default:

@@ -10,10 +10,10 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// settle draws the consequences of a command for sequences and runs. The model has no wakes: it examines them all, until no run ends.
+// settle draws the consequences of a command for children, sequences and runs. The model has no wakes: it examines them all, until none ends.
 func (m *modelTest) settle() {
 	for again := true; again; {
-		again = false
+		again = m.hasChildren && m.settleChildren()
 		for i := range m.sequences {
 			m.settleSequence(&m.sequences[i])
 		}

@@ -38,6 +38,7 @@ func (m *modelTest) advance() {
 	m.wait()
 	m.fireRunDeadlines()
 	wasReady := m.executionsIn("ready")
+	hadChildren := m.hasChildren && len(m.pendingChildren()) > 0
 	for _, e := range m.executions {
 		if e.state == "leased" {
 			m.expireLease(e)
@@ -55,6 +56,9 @@ func (m *modelTest) advance() {
 	// A waiting worker gets only executions that become ready now.
 	fired := slices.DeleteFunc(m.executionsIn("ready"), func(e *modelExecution) bool { return e.isHeld() || slices.Contains(wasReady, e) })
 	wanted, granted := m.intN(4), 0
+	if hadChildren {
+		wanted = 0 // parents are resumed and orphans cancelled only after the leases have been granted
+	}
 	if m.level >= TimerPickLevel && m.oneIn(2) {
 		granted, fired = m.claimTimers(wanted, fired)
 	}

@@ -139,6 +139,9 @@ func (m *modelTest) backfill(j *modelJob) {
 // deleteTenant deletes the tenant and creates it again. Only tombstones and running executions remain.
 func (m *modelTest) deleteTenant() {
 	m.metered, m.repeats = false, nil
+	for _, j := range m.journals {
+		*j = modelJournal{isLost: j.isLost || j.entries != nil}
+	}
 	m.putTenant(&storagev1.TenantSettings{Deleting: true})
 	m.finishTask(m.startTask(storagev1.TaskKind_TASK_KIND_DELETE_TENANT, &storagev1.Filter{Tenant: "t"}, false))
 	m.putTenant(&storagev1.TenantSettings{})

@@ -82,12 +82,16 @@ type modelTest struct {
 	metered       bool
 	audit         map[byte]modelAudit
 
-	// hasWorkflows lets jobs have steps, and reached counts the situations that TestModelOfWorkflows requires.
+	// hasWorkflows lets jobs have steps, and reached counts the situations that a test requires.
 	hasWorkflows bool
 	reached      map[string]int
 	sequences    [3]modelSequence
 	// requeueing has the incarnations of the jobs in sequences that a running task requeues.
 	requeueing map[*modelJob]uint64
+
+	// hasChildren lets handlers start children.
+	hasChildren bool
+	journals    map[Identity]*modelJournal
 }
 
 func newModelTest(t *rapid.T, used coverage) *modelTest {
@@ -95,6 +99,7 @@ func newModelTest(t *rapid.T, used coverage) *modelTest {
 	m := &modelTest{
 		t: t, s: s, m: Open(1, s), events: newReplay(), used: used, shard: 1, level: MaxLevel, now: epochMS,
 		jobs: map[string]*modelJob{}, keys: map[string]*modelJob{}, revived: map[string]*modelJob{}, audit: map[byte]modelAudit{},
+		journals: map[Identity]*modelJournal{}, reached: map[string]int{},
 	}
 	if m.oneIn(4) {
 		m.level = 1 + uint32(m.intN(MaxLevel-1))
@@ -139,6 +144,11 @@ func (m *modelTest) step(*rapid.T) {
 	}
 	if m.level >= bound.UnstartedLevel {
 		add(2, m.onJob(m.moveAndReturn, "active", "paused"))
+	}
+	if m.level >= JournalLevel {
+		add(3, m.onExecution(m.runHandler, "ready", "leased"))
+		add(1, m.onExecution(m.signal, storedStates...), m.onExecution(m.signal, "retrying"), m.onJob(m.signalEarly, "active", "paused"),
+			m.onExecution(m.forget, "dead"))
 	}
 	add(1, m.restore)
 	choose(m, choices...)()

@@ -68,6 +68,7 @@ func (m *modelTest) updateUnclaimedRun(run *modelExecution) {
 			kept[s.Name] = s
 		} else {
 			run.firstGeneration = max(run.firstGeneration, s.generation+1)
+			delete(m.journals, s.items[0].id)
 		}
 	}
 	m.executions = slices.DeleteFunc(m.executions, func(e *modelExecution) bool { return e.run == run })

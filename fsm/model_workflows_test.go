@@ -113,6 +113,7 @@ func (m *modelTest) finish() {
 		}
 	}
 	m.passRetention()
+	requireNoJournalRows(m.t, m.s)
 	for _, key := range m.s.keys {
 		if slices.Contains([]byte{KindSequence, KindRun, KindStep, KindHeld, KindBlob}, key[0]) {
 			m.t.Fatalf("the row %q has outlived all work", key)

@@ -1,0 +1,113 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// TestDurableStepsInRandomLogs is TestRandomLogs with durable steps throughout, so that they meet every incident. In the end,
+// deleting the jobs must stop all work, and retention must remove every journal.
+func TestDurableStepsInRandomLogs(t *testing.T) {
+	const logs = 4
+	used, played := coverage{}, 0
+	for _, seed := range seeds(t, logs) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			r := newRecorder(seed, MaxLevel)
+			r.hasJournals = true
+			r.history(t, storagev1.ReleaseMode(1+seed%3), 80)
+			used.addJournals(r.s)
+			r.deleteAndExpireAll()
+			checkLog(t, r, coverage{})
+			requireNoJournalRows(t, r.s)
+			played++
+		})
+	}
+	if played >= logs {
+		used.requireValues(t, storagev1.JournalKind(0))
+	}
+}
+
+func (r *recorder) deleteAndExpireAll() {
+	jobs, _ := rows.Page(r.s, []byte{KindJob}, []byte{KindJob + 1}, 1<<20)
+	var deletes []*storagev1.Command
+	for _, row := range jobs {
+		tenant, jobID, _ := keys.ParseJob(row.Key, KindJob)
+		deletes = append(deletes, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: tenant, JobId: jobID}})
+	}
+	r.entry(deletes...)
+	for range 30 {
+		r.now += 2 * bound.DefaultDeadRetentionMS
+		r.entry(&storagev1.Command{Advance: &storagev1.Advance{}}, &storagev1.Command{Housekeep: &storagev1.Housekeep{}})
+	}
+}
+
+// anyExecution draws an execution in a kind of row, preferably one with a journal or a parent. It returns nil if there is none.
+func (r *recorder) anyExecution(kind byte) *storagev1.Execution {
+	var found []*storagev1.Execution
+	rows.ScanKind(r.s, kind, func(key, _ []byte) bool {
+		if e := rows.ExecutionAt(r.s, slices.Clone(key)); e.GetHasJournal() || e.GetParent() != nil {
+			found = append(found, e, e, e, e, e)
+		} else if e != nil {
+			found = append(found, e)
+		}
+		return true
+	})
+	if len(found) == 0 {
+		return nil
+	}
+	return pick(r, found...)
+}
+
+// durableCommand draws what a handler with durable steps does next, or else a signal, a cancellation or a requeue that forgets.
+func (r *recorder) durableCommand() *storagev1.Command {
+	kind := pick[byte](r, KindLeased, KindLeased, KindLeased, KindLeased, KindTimer, KindReady, KindDead, pick[byte](r, KindHeld, KindStep, KindEnded))
+	e := r.anyExecution(kind)
+	if e == nil {
+		return r.claim()
+	}
+	id, journal := ExecutionID(e), ReadJournal(r.s, e)
+	_, hint, _ := Find(r.s, id)
+	switch {
+	case kind == KindLeased && !r.oneIn(8):
+		return r.continueHandler(e, journal)
+	case kind == KindReady && r.oneIn(2):
+		return &storagev1.Command{Claim: &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w4", Picks: [][]byte{hint}}}
+	case kind == KindDead && len(journal) > 0:
+		return requeueWith(id, &storagev1.DeadLetterOrder{Forget: []string{pick(r, journal...).Name}})
+	case r.oneIn(6):
+		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
+	}
+	return hintedSignal(r.s, id, pick(r, "approved", "rejected", "other"), pick(r, "", "", "yes"))
+}
+
+func (r *recorder) continueHandler(e *storagev1.Execution, journal []*storagev1.JournalEntry) *storagev1.Command {
+	var pending []string
+	for _, entry := range journal {
+		if rows.IsPendingEntry(entry) && !r.oneIn(3) {
+			pending = append(pending, entry.Name)
+		}
+	}
+	if len(pending) > 0 && !r.oneIn(3) {
+		return reportCommand(awaitReport(e, r.oneIn(2), pending...))
+	}
+	writes := []*storagev1.JournalWrite{
+		durableRun("charge", "paid"), durableSleep("settle", 30_000), durableWait("approved", pick[int64](r, 0, 20_000), "rejected"),
+		r.anyChild("a"), r.anyChild("b"), {Name: "first", Kind: entryWait, Children: []string{"a", "b"}},
+	}
+	return writesUnder(e, slices.DeleteFunc(writes, func(*storagev1.JournalWrite) bool { return r.oneIn(2) })...)
+}
+
+func (r *recorder) anyChild(name string) *storagev1.JournalWrite {
+	w, c := durableChild(name), r.create()
+	w.Child.Template, w.Child.Labels, w.Child.Paused, w.Child.CatchUp = c.Template, c.Labels, c.Paused, c.CatchUp
+	if r.oneIn(4) {
+		c.Template.Steps = r.workflow()
+	}
+	return w
+}

@@ -62,6 +62,9 @@ func (w *crew) start() {
 	if w.c.cfg.Workflows {
 		w.c.after(second, w.operateWorkflows)
 	}
+	if w.c.cfg.journals {
+		w.c.after(second, w.operateJournals)
+	}
 	if w.c.cfg.Saturated {
 		startOverload(w.c)
 	}

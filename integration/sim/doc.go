@@ -40,6 +40,10 @@
 // With Config.Workflows, an operator creates sequences and workflows, and requeues their dead letters (workflows.go). Their checks
 // follow the events (sequence_checks.go, workflow_checks.go).
 //
+// # Durable steps
+//
+// In some runs, handlers record steps, wait for signals, gather children and sleep (journals.go, journal_checks.go).
+//
 // # Checks
 //
 // Throughout the run it checks the replication invariants (checks.go), follower reads and replica verification (reads.go), the

@@ -71,6 +71,7 @@ func (in *entry) event(ev *storagev1.Event) {
 	in.trackJob(ev)
 	in.sequenceEvent(ev)
 	in.workflowEvent(ev)
+	in.journalEvent(ev)
 	switch ev.Type {
 	case storagev1.EventType_EVENT_TYPE_REQUEUED, storagev1.EventType_EVENT_TYPE_PURGED:
 		if !isStep(ev.Kind) {

@@ -69,6 +69,7 @@ func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 				}
 			}
 		}
+		f.alterJournals(cmd)
 		if f.KeyedReceiptLost {
 			for _, item := range cmd.GetCreateJobs().GetItems() {
 				item.IdempotencyKey = ""
@@ -91,6 +92,17 @@ func (f *Faults) alter(s fsm.State, e *storagev1.Entry) *storagev1.Entry {
 		}
 	}
 	return e
+}
+
+func (f *Faults) alterJournals(cmd *storagev1.Command) {
+	for _, w := range cmd.GetJournalWrites().GetItems() {
+		if f.stepResultLost {
+			w.Value = nil
+		}
+	}
+	for _, c := range cmd.GetCompletions().GetItems() {
+		c.AwaitsAll = c.AwaitsAll && !f.gatherEndsEarly
+	}
 }
 
 func (f *Faults) alterTemplate(t *storagev1.Template) {

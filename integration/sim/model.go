@@ -29,6 +29,9 @@ type model struct {
 	resumable []fsm.Identity
 	// passed are dead letters that have left their sequence, and that no task has been started for.
 	passed []*sequenceMember
+	// journals are not kept by shard either. restoredChildren are dead letters that the operator has yet to purge.
+	journals         map[fsm.Identity]*journalModel
+	restoredChildren []fsm.Identity
 }
 
 type acceptedJob struct {
@@ -86,6 +89,8 @@ type execution struct {
 	createdIn, startedIn, leasedIn, endedIn int
 	// retryMS is when its next attempt was due, if it was retrying at the time of the backup.
 	retryMS int64
+	// awaitedChildren means that it was then waiting for children, so that a release may end it with them.
+	awaitedChildren bool
 }
 
 type lease struct {
@@ -100,7 +105,7 @@ type lease struct {
 
 func newModel(c *cluster) model {
 	m := model{c: c, shards: map[uint32]*shardModel{}, limits: modelLimits{paces: map[paceName]*pace{}}}
-	m.sequences, m.runs = newSequences(), map[fsm.Identity]*workflowRun{}
+	m.sequences, m.runs, m.journals = newSequences(), map[fsm.Identity]*workflowRun{}, map[fsm.Identity]*journalModel{}
 	for _, shard := range c.shardIDs() {
 		m.shards[shard] = &shardModel{
 			jobs: map[string]*jobModel{}, series: map[string]*series{}, executions: map[fsm.Identity]*execution{}, leases: map[uint64]*lease{},
@@ -215,6 +220,7 @@ func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
 	in.noteBacklog(cmd)
 	in.countTimerPicks(cmd.Claim, r)
 	in.granted(r.Leases)
+	in.journalCommand(cmd, r)
 	in.schedules(cmd, in.stampMS, r)
 	for k, h := range cmd.GetHeartbeats().GetItems() {
 		in.extended(h, r.Items[k])

@@ -65,9 +65,15 @@ var plantedWorkflowFaults = []plantedFault{
 	{"LastStepLost", Faults{LastStepLost: true}, "F4: ", 1},
 }
 
+// plantedJournalFaults need runs with durable steps.
+var plantedJournalFaults = []plantedFault{
+	{"StepResultLost", Faults{stepResultLost: true}, "J1: ", 1},
+	{"GatherEndsEarly", Faults{gatherEndsEarly: true}, "J2: ", 1},
+}
+
 func TestPlantedFaultsAreCaught(t *testing.T) {
 	testtier.Slow(t)
-	for _, fault := range slices.Concat(plantedFaults, plantedSplitFaults, plantedWorkflowFaults) {
+	for _, fault := range slices.Concat(plantedFaults, plantedSplitFaults, plantedWorkflowFaults, plantedJournalFaults) {
 		t.Run(fault.name, fault.requireCaught)
 	}
 }
@@ -79,7 +85,7 @@ func (p plantedFault) requireCaught(t *testing.T) {
 		cfg := Config{
 			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
 			NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p), Workflows: slices.Contains(plantedWorkflowFaults, p),
-			Saturated: p.faults.backlogIgnored,
+			Saturated: p.faults.backlogIgnored, journals: slices.Contains(plantedJournalFaults, p),
 		}
 		first, err := Run(cfg)
 		if err == nil {

@@ -64,7 +64,8 @@ func (s *shardModel) noteRetries(rows fsm.Reader) {
 	filter := fsm.ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}
 	retrying, _ := fsm.ListExecutions(rows, filter, nil, math.MaxInt32, math.MaxInt32)
 	for _, e := range retrying {
-		s.executions[fsm.IdentityOf(e)].retryMS = e.ReadyMs
+		x := s.executions[fsm.IdentityOf(e)]
+		x.retryMS, x.awaitedChildren = e.ReadyMs, e.Suspension.GetChildren() > 0
 	}
 }
 
@@ -82,6 +83,7 @@ func (in *entry) released(rows fsm.Reader) {
 	isOld := func(jobID string) bool { return in.s.jobs[jobID].changed < in.number }
 	for id, x := range in.s.executions {
 		switch isLater := x.retryMS > in.release.UntilMs; {
+		case x.awaitedChildren:
 		case isLater && (x.ended == storagev1.EventType_EVENT_TYPE_DEAD || x.ended == storagev1.EventType_EVENT_TYPE_SKIPPED):
 			in.c.fail("Q2: shard %d: the release ended %s, which was not due", in.shard, id)
 		case !isLater && x.ended == 0 && x.createdIn < in.number && isOld(id.JobID):

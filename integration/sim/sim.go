@@ -70,6 +70,8 @@ type Config struct {
 	Regions bool
 	// Workflows adds sequences and workflows to the workload, once every shard is at their level.
 	Workflows bool
+	// journals adds jobs with durable steps, signals and children, once every shard is at their level.
+	journals bool
 	// isWide runs nine nodes with nine shards. It excludes Splits and Regions.
 	isWide bool
 	Faults Faults
@@ -124,6 +126,10 @@ type Faults struct {
 	RequeueRepeatsItems bool
 	// backlogIgnored keeps the clock for missed jobs running while a leader postpones spills.
 	backlogIgnored bool
+	// stepResultLost records durable steps without their values.
+	stepResultLost bool
+	// gatherEndsEarly resumes a parent when the first of its children ends.
+	gatherEndsEarly bool
 }
 
 // Report summarizes a run.

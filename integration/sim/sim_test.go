@@ -55,6 +55,7 @@ func configOf(seed uint64) Config {
 	if cfg.isWide = seed > fixedSeeds && !cfg.Splits && !cfg.Regions && oneIn(2); cfg.isWide { // and homes_test.go
 		cfg.Steps *= wideSteps
 	}
+	cfg.journals = seed > fixedSeeds+spareSeeds && seed%3 == 1 // and journals_test.go
 	cfg.Saturated = seed%7 < 2 || cfg.Splits && seed%2 == 1
 	if *verbose {
 		cfg.Log = os.Stdout
@@ -127,7 +128,7 @@ func uncovered(total *Report) (problems []string) {
 	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		field := fields.Get(i)
-		isScripted := field.Name() == "undelete_jobs" // see undelete_test.go
+		isScripted := slices.Contains([]string{"undelete_jobs", "journal_writes", "signal"}, string(field.Name())) // see undelete_test.go, journals_test.go
 		if field.Message() != nil && !isScripted && total.commands[field.Number()] == 0 {
 			problems = append(problems, fmt.Sprintf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name()))
 		}
@@ -136,6 +137,7 @@ func uncovered(total *Report) (problems []string) {
 	scripted = append(scripted, EntryArchived, HoldDropped)                               // see archive_test.go
 	scripted = append(scripted, SwitchedOver, SwitchoverReversed, RegionsCut, ParentKept) // see regions_test.go
 	scripted = append(scripted, workflowKinds...)                                         // see workflows_test.go
+	scripted = append(scripted, journalKinds...)                                          // see journals_test.go
 	for k := range allKinds {
 		if total.Count(k) == 0 && !slices.Contains(scripted, k) {
 			problems = append(problems, fmt.Sprintf("no seed had any %s", k))
@@ -173,7 +175,7 @@ func TestRepeatable(t *testing.T) {
 	for seed := range uint64(5) {
 		cfg := Config{Seed: 100 + seed, Steps: 4000, SmallLimits: true, Damage: true, Restore: seed%2 == 0, StartLevel: uint32(seed / 2)}
 		if seed == 4 {
-			cfg = Config{Seed: 104, Steps: 8000, SmallLimits: true, Splits: true, Workflows: true}
+			cfg = Config{Seed: 104, Steps: 8000, SmallLimits: true, Splits: true, Workflows: true, journals: true}
 		}
 		a, errA := Run(cfg)
 		b, errB := Run(cfg)

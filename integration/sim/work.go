@@ -47,7 +47,11 @@ func (w *crew) poll(worker string) {
 
 func (w *crew) workAll(leases []*storagev1.Execution) {
 	for _, e := range leases {
-		w.work(w.c.shardOf(e.Tenant, e.JobId), e)
+		if shard := w.c.shardOf(e.Tenant, e.JobId); isDurable(e) {
+			w.workDurably(shard, e)
+		} else {
+			w.work(shard, e)
+		}
 	}
 }
 

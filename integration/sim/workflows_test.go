@@ -13,6 +13,11 @@ var workflowKinds = []Kind{
 }
 
 func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
+	runUntilReached(t, workflowKinds, func(cfg *Config) { cfg.Workflows = true })
+}
+
+// runUntilReached runs a workload under each kind of fault, and requires that the given situations occur.
+func runUntilReached(t *testing.T, kinds []Kind, addWorkload func(*Config)) {
 	testtier.Slow(t)
 	var total Report
 	configs := []Config{
@@ -25,17 +30,18 @@ func TestSequencesAndWorkflowsSurviveFaults(t *testing.T) {
 	}
 	// Any change of behaviour changes what a seed reaches, so further seeds run while a rare situation is missing.
 	isMissing := func(k Kind) bool { return total.Count(k) == 0 }
-	for i := 0; i < len(configs) || i < 30 && slices.ContainsFunc(workflowKinds, isMissing); i++ {
+	for i := 0; i < len(configs) || i < 30 && slices.ContainsFunc(kinds, isMissing); i++ {
 		cfg := configs[i%len(configs)]
 		cfg.Seed += uint64(100 * (i / len(configs)))
-		cfg.Workflows, cfg.Steps, cfg.Log = true, 15_000, configOf(cfg.Seed).Log
+		addWorkload(&cfg)
+		cfg.Steps, cfg.Log = 15_000, configOf(cfg.Seed).Log
 		r, err := Run(cfg)
 		if err != nil {
 			t.Errorf("seed %d: %v", cfg.Seed, err)
 		}
 		total.add(r)
 	}
-	for _, k := range slices.Concat(workflowKinds, []Kind{CrashedBeforeSync, Cut, LeaseLost, Restored}) {
+	for _, k := range slices.Concat(kinds, []Kind{CrashedBeforeSync, Cut, LeaseLost, Restored}) {
 		if t.Logf("%s: %d", k, total.Count(k)); total.Count(k) == 0 {
 			t.Errorf("no seed had any %s", k)
 		}

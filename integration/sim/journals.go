@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// durablePrefix starts the ids of the jobs whose handler has durable steps.
+const durablePrefix = "job-durable-"
+
+// The handler waits for approvalSignal without a timeout, and for hurrySignal with one.
+const approvalSignal, hurrySignal = "approved", "hurry"
+
+func isDurable(e *storagev1.Execution) bool {
+	return strings.HasPrefix(e.JobId, durablePrefix) && e.OneShot && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
+}
+
+// operateJournals creates a durable job, and schedules itself again. After the producers have stopped it still purges the children
+// that a restore has made dead letters, because their parents wait for that.
+func (w *crew) operateJournals() {
+	c := w.c
+	c.after(c.between(200*millisecond, second), w.operateJournals)
+	for _, id := range c.model.restoredChildren {
+		w.send(c.shardOf(id.Tenant, id.JobID), &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{id.String()}}}, ignore)
+	}
+	if c.model.restoredChildren = nil; !c.busy || w.waiting > maxWaiting || !c.atLevel(fsm.JournalLevel) {
+		return
+	}
+	item := w.dueSoon(oneOf(c, tenants[:]...), durablePrefix)
+	item.Template.Retry.MaxAttempts = 4
+	w.createAll(item)
+	c.after(c.between(10*millisecond, 300*millisecond), func() {
+		shard := c.shardOf(item.Tenant, item.JobId)
+		if n := w.leader(shard); n != nil {
+			if found, ok := fsm.FindOneShot(n.rows(shard), item.Tenant, item.JobId); ok {
+				w.signal(found.ID, oneOf(c, approvalSignal, hurrySignal, "unused"))
+			}
+		}
+	})
+}
+
+// signal sends a signal whose payload is its name. It gives up only if the execution is not found, and has ended or not yet fired.
+func (w *crew) signal(id fsm.Identity, name string) {
+	c, j := w.c, job{w.c.shardOf(id.Tenant, id.JobID), id.Tenant, id.JobID}
+	w.askAbout(j, func(n *node) *storagev1.Command {
+		_, hint, ok := fsm.Find(n.rows(c.home(j)), id.String())
+		if x := c.model.shards[c.home(j)].executions[id]; !ok && (x == nil || x.ended != 0) {
+			return nil
+		}
+		return &storagev1.Command{Signal: &storagev1.Signal{ExecutionId: id.String(), Hint: hint, Name: name, Payload: []byte(name)}}
+	}, func(r fsm.Result) {
+		if len(r.Items) > 0 && c.model.journalOf(id).signals[name] != r.Items[0].CreatedMS {
+			c.fail("J1: the signal %s of %s was acknowledged as %+v, but not committed so", name, id, r.Items[0])
+		}
+	})
+}
+
+// stages returns the calls of the durable handler. Those of one stage are concurrent, and must all finish before the next.
+func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
+	const wait = storagev1.JournalKind_JOURNAL_KIND_WAIT
+	child := func(name string) *storagev1.JournalWrite {
+		return &storagev1.JournalWrite{Name: name, Kind: storagev1.JournalKind_JOURNAL_KIND_CHILD, Child: w.dueSoon("", "")}
+	}
+	return [][]*storagev1.JournalWrite{{
+		{Name: "charge", Kind: storagev1.JournalKind_JOURNAL_KIND_RUN, Value: strconv.AppendUint(nil, e.Fencing, 10)},
+		{Name: approvalSignal, Kind: wait, Signals: []string{approvalSignal}},
+	}, {
+		child("pack"), child("ship"),
+	}, {
+		{Name: "settle", Kind: storagev1.JournalKind_JOURNAL_KIND_SLEEP, HasDelay: true, DelayMs: w.c.between(0, 2000)},
+		{Name: hurrySignal, Kind: wait, Signals: []string{hurrySignal}, HasDelay: true, DelayMs: w.c.between(0, 1000)},
+	}}
+}
+
+// durableAttempt is one attempt of the durable handler. It sends every write again instead of loading the journal.
+type durableAttempt struct {
+	*crew
+	job     job
+	lease   *storagev1.Execution
+	running bool
+}
+
+func (w *crew) workDurably(shard uint32, e *storagev1.Execution) {
+	a := &durableAttempt{crew: w, job: job{shard, e.Tenant, e.JobId}, lease: e, running: true}
+	w.beat(shard, e, &a.running)
+	a.record(w.stages(e))
+}
+
+// record runs the stages until one has to wait. After the last, the attempt ends like that of any other job.
+func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
+	for _, w := range stages[0] {
+		w.ExecutionId, w.Fencing = fsm.ExecutionID(a.lease), a.lease.Fencing
+	}
+	a.send(a.job.shard, &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: stages[0]}}, func(r fsm.Result) {
+		switch pending, hasLease := a.pendingAfter(r); {
+		case !hasLease, a.c.chance(20): // or the worker dies
+		case len(pending) > 0:
+			a.suspend(pending)
+		case len(stages) > 1:
+			a.record(stages[1:])
+			return
+		default:
+			a.work(a.job.shard, a.lease)
+		}
+		a.running = false
+	})
+}
+
+// pendingAfter returns the names of the pending entries in a response, and checks J1 for the others.
+func (a *durableAttempt) pendingAfter(r fsm.Result) (names []string, hasLease bool) {
+	id := fsm.IdentityOf(a.lease)
+	for _, item := range r.Items {
+		switch {
+		case item.Refusal != nil && item.Refusal.Field == "lease_token":
+			return nil, false
+		case isPending(item.Entry):
+			names = append(names, item.Entry.Name)
+		case item.Entry == nil || item.Entry.FinishOrder != a.c.model.journalOf(id).entries[item.Entry.Name].GetFinishOrder():
+			a.c.fail("J1: a write of %s got {%v} and the refusal %+v, which is not what was committed", id, item.Entry, item.Refusal)
+		}
+	}
+	return names, r.Refusal == nil
+}
+
+// suspend ends the attempt. The signals that it waits for race with its report and with their deadlines.
+func (a *durableAttempt) suspend(names []string) {
+	c, e := a.c, a.lease
+	for _, name := range names {
+		if name == approvalSignal || name == hurrySignal {
+			c.after(c.between(-second/2, second), func() { a.signal(fsm.IdentityOf(e), name) })
+		}
+	}
+	a.askAbout(a.job, a.completion(a.job, &storagev1.Completion{
+		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker, Outcome: storagev1.Outcome_OUTCOME_SNOOZED, Awaits: names, AwaitsAll: true,
+	}), ignore)
+}

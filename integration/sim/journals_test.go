@@ -1,0 +1,9 @@
+package sim
+
+import "testing"
+
+var journalKinds = []Kind{durableJobSucceeded, signalledEarly, waitTimedOut, childrenGathered, suspensionCrossedSplit, suspensionCrossedElection}
+
+func TestDurableStepsSurviveFaults(t *testing.T) {
+	runUntilReached(t, journalKinds, func(cfg *Config) { cfg.journals = true })
+}

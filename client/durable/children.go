@@ -29,7 +29,8 @@ type Outcome[R any] struct {
 	Err error
 }
 
-// ChildError reports that a child ended without succeeding.
+// ChildError reports that a child ended without succeeding. A handler that returns it is not
+// retried, because every attempt would get the same outcome.
 type ChildError struct {
 	// Name and JobID are those of the [Child], and Message is its last error.
 	Name, JobID, Message string
@@ -47,6 +48,9 @@ func (e *ChildError) Error() string {
 	}
 	return text
 }
+
+// Unwrap marks the error as [client.NonRetryable].
+func (e *ChildError) Unwrap() error { return client.NonRetryable(errors.New(e.Message)) }
 
 // Start is [StartJob] for the job that [client.Kind.Job] returns.
 func Start[A, R any](ctx context.Context, name string, kind client.Kind[A, R], arg A, options client.Job) (Child[R], error) {

@@ -21,6 +21,7 @@ from typing import Any
 
 from . import _django_connections, _middleware, _values, _waiting
 from ._abandonable import Abandonable
+from ._durable import ChildFailed
 from ._journal import Failure, Suspended
 from ._journal_store import Batcher, ServerStore
 from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, to_base64, truncate_result, unavailable_result
@@ -259,9 +260,9 @@ class Attempt:
             return {"failed": {"error": ""}}
         text = "".join(traceback.format_exception_only(error)).strip()
         failed: Message = {"error": text}
-        if isinstance(error, NonRetryable | RetryAfter):
+        if isinstance(error, NonRetryable | RetryAfter | ChildFailed):
             failed["error"] = text.partition(": ")[2] or text
-        if isinstance(error, NonRetryable):
+        if isinstance(error, NonRetryable | ChildFailed):
             failed["nonRetryable"] = True
         if isinstance(error, RetryAfter):
             failed["retryAfter"] = duration("delay", error.delay)

@@ -55,6 +55,10 @@ class Signal:
     """Its JSON value, or None."""
 
 
+class ChildFailed(JobFailed):
+    """A task that does not catch it is not retried, because every attempt would get the same outcome."""
+
+
 class Child(Generic[R_co]):
     """A job that Execution.start has created."""
 
@@ -241,7 +245,7 @@ class Call:
     def _outcome(self, child: Child[R]) -> R | JobFailed:
         entry = self._journal.entries[child.name]
         if entry["state"] in _CHILD_FAILURES:
-            return JobFailed(child.job_id, _CHILD_FAILURES[entry["state"]], entry.get("error", ""))
+            return ChildFailed(child.job_id, _CHILD_FAILURES[entry["state"]], entry.get("error", ""))
         if entry["state"] != "JOURNAL_STATE_DONE":
             self._journal.fail(Failure.PERMANENT, f"the child {child.name!r} has no result: {entry.get('error')}")
         with self._decoding():

@@ -27,3 +27,11 @@ class Invoice(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     order_id: Mapped[str] = mapped_column(Text, index=True)
     cents: Mapped[int]
+
+
+class LedgerEntry(Base):
+    __tablename__ = "ledger"
+
+    id: Mapped[int] = mapped_column(primary_key=True)
+    order_id: Mapped[str] = mapped_column(Text)
+    action: Mapped[str] = mapped_column(Text)

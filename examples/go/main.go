@@ -35,6 +35,7 @@ func main() {
 func migrate(ctx context.Context, db *sql.DB) error {
 	_, err := db.ExecContext(ctx, `
 		CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, cents INTEGER NOT NULL);
+		CREATE TABLE IF NOT EXISTS ledger (id SERIAL PRIMARY KEY, order_id TEXT NOT NULL, action TEXT NOT NULL);
 		CREATE TABLE IF NOT EXISTS invoices (order_id TEXT NOT NULL, cents INTEGER NOT NULL)`)
 	if err != nil {
 		return err

@@ -21,11 +21,13 @@ func work(ctx context.Context, db *sql.DB) error {
 			return nil, err
 		})
 	})
+	fulfil.Register(handlers, fulfilment{db}.fulfil)
+	ship.Register(handlers, fulfilment{db}.ship)
 
 	c, err := client.New(os.Getenv("CARILLON_ADDR"))
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return client.NewWorker(c, client.WorkerConfig{Queues: []string{invoice.Queue}}, client.Mux(handlers)).Run(ctx)
+	return client.NewWorker(c, client.WorkerConfig{Queues: []string{invoice.Queue, "default"}}, client.Mux(handlers)).Run(ctx)
 }

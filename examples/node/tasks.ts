@@ -3,6 +3,7 @@ import { durationFromMs, Kind, route } from "@carillon-scheduler/client";
 import { postgresql } from "@carillon-scheduler/client/sql";
 import { z } from "zod";
 import { db, invoices } from "./db.js";
+import { fulfilHandler, shipHandler } from "./fulfilment.js";
 
 // With a strict object, an old worker leaves a job that has a new property to a newer worker.
 const Invoice = z.strictObject({ orderId: z.string(), cents: z.int() });
@@ -20,4 +21,4 @@ const invoiceHandler = sendInvoice.handle((invoice, execution) =>
   }),
 );
 
-export default route(invoiceHandler);
+export default route(invoiceHandler, fulfilHandler, shipHandler);

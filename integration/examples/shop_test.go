@@ -3,15 +3,18 @@
 package examples
 
 import (
+	"database/sql"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/dburl"
+	"github.com/carillon-scheduler/carillon/internal/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testdb"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -71,8 +74,31 @@ func (s shop) printed(pattern string) string {
 	return match[1]
 }
 
+func (s shop) server() string { return s.printed(`server +\|.*?(127\.0\.0\.1:[1-9]\d*)`) }
+
+func (s shop) carillon(args ...string) string {
+	s.Helper()
+	output, err := exec.Command(testbinary.Path(s.T), append(args, "--addr", s.server())...).CombinedOutput()
+	if err != nil {
+		s.Fatalf("carillon %s: %v\n%s", args, err, output)
+	}
+	return string(output)
+}
+
+// fulfil runs the README's commands, and follows the order until it is shipped. TestOrderDrill in integration/sdk covers the rest.
+func (s shop) fulfil(db *sql.DB) {
+	s.carillon("jobs", "create", "--id", "order-a1", "--header", "handler=fulfil", "--payload-json", `{"order":"a1","items":["book","pen"]}`)
+	s.await("the order waited for approval", func() bool { return strings.Contains(s.carillon("jobs", "explain", "order-a1"), "approved") })
+	s.carillon("jobs", "signal", "order-a1", "approved", "--payload-json", "true")
+	s.await("the order was charged and shipped once", func() bool {
+		var actions string
+		err := db.QueryRow("SELECT string_agg(action, ', ' ORDER BY action) FROM ledger WHERE action <> 'settle'").Scan(&actions)
+		return err == nil && actions == "charge, ship book, ship pen"
+	})
+}
+
 func (s shop) countJobs() (n int) {
-	c, err := client.New(s.printed(`server +\|.*?(127\.0\.0\.1:[1-9]\d*)`))
+	c, err := client.New(s.server())
 	s.must(err)
 	defer c.Close()
 	for _, err := range c.ListJobs(s.Context(), &carillonv1.ListJobsRequest{}) {
@@ -85,7 +111,7 @@ func (s shop) countJobs() (n int) {
 func TestEachExampleInvoicesOrdersOnceAndSurvivesADatabaseRestart(t *testing.T) {
 	for _, example := range []string{"django", "fastapi", "node", "go"} {
 		t.Run(example, func(t *testing.T) {
-			_, url := testdb.New(t, dburl.PostgreSQL)
+			db, url := testdb.New(t, dburl.PostgreSQL)
 			s := openShop(t, example, "DATABASE_URL="+url)
 			if first, second := s.post("a1"), s.post("a1"); first != http.StatusCreated || second != http.StatusConflict {
 				t.Fatalf("an order got status %d, and its duplicate %d", first, second)
@@ -106,6 +132,9 @@ func TestEachExampleInvoicesOrdersOnceAndSurvivesADatabaseRestart(t *testing.T) 
 			s.awaitInvoice("a1")
 			if n := s.countJobs(); n != 2 {
 				t.Errorf("two orders created %d jobs", n)
+			}
+			if example != "django" {
+				s.fulfil(db)
 			}
 			s.interrupt()
 		})

@@ -36,7 +36,7 @@ RELEASE        = 84efe05
 RELEASE_SOURCE = bin/.release-$(RELEASE)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-production drill-disks drill-partitions drill-applications cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
+.PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-production drill-disks drill-partitions drill-applications drill-orders cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
 
 help: ## Print this help
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-20s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -123,7 +123,7 @@ sim: ## Simulate clusters with injected faults and with lasting partitions, each
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
 DRILL_FOR ?= 10m
-drills: test-binary drill-production drill-disks drill-partitions drill-applications ## Run the production, disk, partition and application drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
+drills: test-binary drill-production drill-disks drill-partitions drill-applications drill-orders ## Run the production, disk, partition, application and order drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
 
 drill-production: test-binary ## Create two regions with cluster init, and run the runbook's recoveries under load (needs minio)
@@ -137,6 +137,9 @@ drill-partitions: test-binary build-ts ## Cut links between nodes in network nam
 
 drill-applications: test-binary build-ts ## Deploy the Django and Node examples on three nodes, with faults (needs what test-examples does)
 	$(GO_TEST) -tags sdks,applications -v -run '^TestApplicationDrill' ./integration/sdk
+
+drill-orders: test-binary build-example-node ## Run 1,000 orders through the examples' durable steps, with kills, a split and a deploy (needs what test-examples does)
+	$(GO_TEST) -tags sdks,applications -v -run '^TestOrderDrill' ./integration/sdk
 
 cases: test-binary ## Run all Go tests at full size and with fresh seeds
 	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 1 $(filter-out ./integration,$(PACKAGES))

@@ -20,19 +20,20 @@ type application struct {
 	name string
 	// install builds the SDK's package from $REPOSITORY, and installs it in the working directory. build follows any edits.
 	install, build string
-	// addFaultyTask adds the task faultyKind; see faultyJobs.
-	addFaultyTask []edit
-	faultyKind    string
-	// upgrade makes version 2, which takes a cent off each invoice through a new argument, and adds a receipt through a new task.
+	// instrument adds what a drill needs to both versions, such as the task faultyKind; see faultyJobs.
+	instrument []edit
+	faultyKind string
+	// upgrade makes version 2.
 	upgrade []edit
 }
 
+// Version 2 of these applications takes a cent off each invoice through a new argument, and adds a receipt through a new task.
 var applications = []application{{
 	name: "django",
 	install: `python3 -m build --no-isolation --wheel --outdir . "$REPOSITORY/python" &&
 		python3 -m pip install --quiet --no-index --no-deps --target packages ./*.whl`,
 	faultyKind: "shop.tasks.faulty",
-	addFaultyTask: []edit{{"shop/tasks.py", "@task\n", `import ctypes, socket
+	instrument: []edit{{"shop/tasks.py", "@task\n", `import ctypes, socket
 
 @task
 def faulty(name, action):
@@ -70,7 +71,7 @@ def send_receipt(order_id):
 		rm package-lock.json && npm pkg delete dependencies.@carillon-scheduler/client && npm install --silent ./*.tgz`,
 	build:      "npm run --silent build",
 	faultyKind: "faulty",
-	addFaultyTask: []edit{{"tasks.ts", "export default route(", `
+	instrument: []edit{{"tasks.ts", "export default route(", `
 const faulty = new Kind<{ name: string; action: string }>("faulty").handle(async ({ name, action }, execution) => {
   if (action === "hang") await new Promise(() => {});
   while (action === "spin");
@@ -108,7 +109,7 @@ func (a application) installVersions(t *testing.T, env ...string) (first, second
 	env = append(env, "REPOSITORY="+repository, "PYTHONPATH=packages")
 	first, second = version{t, t.TempDir(), env}, version{t, t.TempDir(), env}
 	first.run(`(cd "$REPOSITORY/examples/` + a.name + `" && git ls-files | tar -c -T -) | tar -x && ` + a.install)
-	first.apply(a.addFaultyTask)
+	first.apply(a.instrument)
 	second.run("cp -a '" + first.dir + "/.' .")
 	second.apply(a.upgrade)
 	first.run(a.build)

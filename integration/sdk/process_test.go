@@ -20,7 +20,7 @@ import (
 
 // An SDK's program takes the servers from CARILLON_ADDR, prints one event per line, and has three commands:
 //
-//	work QUEUE CONCURRENCY GRACE_SECONDS   run the kinds "step" and "faulty", and the steps in workflow_test.go, until SIGTERM;
+//	work QUEUE CONCURRENCY GRACE_SECONDS   run the kinds "step", "faulty" and "script", and the steps in workflow_test.go, until SIGTERM;
 //	                                       a further argument turns on log capture
 //	enqueue QUEUE                          enqueue the steps on standard input one by one, then wait for their results
 //	enqueue-batch QUEUE                    the same, with one call

@@ -6,8 +6,9 @@ import os
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable
-from typing import TypedDict
+from typing import Any, TypedDict
 
 import carillon
 
@@ -81,6 +82,57 @@ def charge(account: Account) -> None:
     if account["card"] and not os.path.exists(account["card"]):
         raise carillon.NonRetryable(f"item {execution.item} has no card")
     report("returned", account["name"], attempt=execution.attempt)
+
+
+@app.task(name="script")
+def script(actions: list[dict[str, Any]]) -> str:
+    """durable_program_test.go describes the actions."""
+    values, children, attempt = list[str | None](), list[carillon.Child[str]](), carillon.current().attempt
+    for action in actions:
+        try:
+            if attempt in action.get("attempts", [attempt]):
+                values.append(perform(action, children))
+        except BaseException:
+            if not action["swallow"]:
+                raise
+    return " ".join(filter(None, values))
+
+
+def perform(action: dict[str, Any], children: list[carillon.Child[str]]) -> str | None:
+    job, name = carillon.current(), str(action["name"])
+
+    def function() -> str:
+        report("ran", name, attempt=job.attempt)
+        return script(action["actions"])
+
+    match action["do"]:
+        case "run":
+            return job.run(name, function)
+        case "sleep":
+            job.sleep(name, action["seconds"])
+        case "wait":
+            return job.wait(name, action["seconds"], payload_type=str) or "timeout"
+        case "wait-any":
+            return f"{signal.name}={signal.payload}" if (signal := job.wait_any(name, action["signals"])) else None
+        case "start":
+            children.append(job.start(name, script.options(queue=job.queue).job(action["actions"])))
+        case "result":
+            return children[-1].result()
+        case "gather":
+            return " ".join("failed" if isinstance(outcome, carillon.JobFailed) else outcome for outcome in job.gather(children))
+        case "first":
+            return child.name if (child := job.first(name, children)) else None
+        case "text":
+            return name * int(action["repeat"])
+        case "key":
+            return job.durable_key()
+        case "gate":
+            report("waiting", name, attempt=job.attempt)
+            while not os.path.exists(name):
+                time.sleep(0.025)
+        case "fail":
+            raise carillon.NonRetryable("broken")
+    return None
 
 
 class Worker(carillon.Worker):

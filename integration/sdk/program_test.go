@@ -64,6 +64,7 @@ func workUntilSignal(c *client.Client, config client.WorkerConfig) error {
 	config.Hurry = hurry
 	handlers := map[string]client.Handler{}
 	stepKind.Register(handlers, runStep)
+	scriptKind.Register(handlers, runScript)
 	handlers["faulty"] = client.Handle(func(ctx context.Context, e *client.Execution, f faulty) (any, error) { return runFaulty(ctx, c, e, f) })
 	handlers["list"] = client.Handle(listAccounts)
 	return client.NewWorker(c, config, client.Mux(handlers)).Run(ctx)

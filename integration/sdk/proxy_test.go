@@ -27,12 +27,17 @@ const (
 	exchange  call = "exchange"
 	complete  call = "complete"
 	heartbeat call = "heartbeat"
+
+	recordJournal call = "record journal"
+	loadJournal   call = "load journal"
 )
 
 // calls maps the last element of a path to its call: first for Connect and gRPC, then for REST.
 var calls = map[string]call{
 	"CreateJob": create, "BatchCreateJobs": create, "Claim": claim, "Exchange": exchange, "Complete": complete, "Heartbeat": heartbeat,
+	"RecordJournal": recordJournal, "LoadJournal": loadJournal,
 	"jobs": create, "jobs:batchCreate": create, "claim": claim, "exchange": exchange, "complete": complete, "heartbeat": heartbeat,
+	"journal": recordJournal, "load-journal": loadJournal,
 }
 
 // fault handles the requests of some calls in place of the proxy, until it is removed.

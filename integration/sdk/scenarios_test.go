@@ -53,6 +53,13 @@ var scenarios = []struct {
 	{"result that is not JSON", unencodableResult},
 	{"stack trace of a failure", stackTrace},
 	{"every slot waits for another job", everySlotWaits},
+	{"durable steps with a kill after each", killedAfterEveryStep},
+	{"durable step with a stale lease", recordingWithAStaleLease},
+	{"durable steps with lost responses", lostJournalResponses},
+	{"durable steps that fail", failingSteps},
+	{"durable waits", signalsAndTimeouts},
+	{"durable sleep that new code swallows", addedStepAndSwallowedSleep},
+	{"durable children in one slot", childrenInOneSlot},
 }
 
 func TestScenarios(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// server is the process of a node.
+// server is the process of a node, or of an example's worker.
 type server struct {
 	cmd    *exec.Cmd
 	exited chan struct{}

@@ -2,7 +2,8 @@
 import { existsSync } from "node:fs";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect, Kind, ResultTruncated, route, TimedOut, work, type Execution, type Interrupted } from "@carillon-scheduler/client/node";
+import { connect, Kind, NonRetryable, ResultTruncated, route, TimedOut, work } from "@carillon-scheduler/client/node";
+import type { Child, Execution, Interrupted } from "@carillon-scheduler/client/node";
 
 interface Step {
   name: string;
@@ -81,6 +82,73 @@ function explode(): never {
   throw new Error("broken");
 }
 
+/** durable_program_test.go describes the actions. */
+interface Action {
+  do: "run" | "sleep" | "wait" | "wait-any" | "start" | "result" | "gather" | "first" | "text" | "key" | "gate" | "fail";
+  name: string;
+  seconds: number;
+  repeat: number;
+  signals?: string[];
+  actions?: Action[];
+  attempts?: number[];
+  swallow: boolean;
+}
+
+const scriptKind = new Kind<{ actions: Action[] }, string>("script", { queue });
+
+async function performAll(actions: Action[], job: Execution, key = ""): Promise<string> {
+  const values = [];
+  const children: Child<string>[] = [];
+  for (const action of actions.filter(({ attempts }) => attempts?.includes(job.attempt) ?? true)) {
+    try {
+      values.push(await perform(action, job, children, key));
+    } catch (error) {
+      if (!action.swallow) {
+        throw error;
+      }
+    }
+  }
+  return values.filter(Boolean).join(" ");
+}
+
+async function perform(action: Action, job: Execution, children: Child<string>[], key: string): Promise<string | void> {
+  const { name, seconds, signals = [], actions = [] } = action;
+  switch (action.do) {
+    case "run":
+      return job.run(name, (key) => {
+        report("ran", name, { attempt: job.attempt });
+        return performAll(actions, job, key);
+      });
+    case "sleep":
+      return job.sleep(name, seconds * 1000);
+    case "wait":
+      return (await job.wait<string>(name, { timeoutMs: seconds * 1000 })) ?? "timeout";
+    case "wait-any":
+      return job.waitAny<string>(name, signals).then((signal) => `${signal?.name}=${signal?.payload}`);
+    case "start":
+      children.push(await job.start(name, scriptKind, { actions }));
+      return;
+    case "result":
+      return children.at(-1)!.result();
+    case "gather":
+      return (await job.gather(children)).map((outcome) => (outcome.succeeded ? outcome.result() : "failed")).join(" ");
+    case "first":
+      return (await job.first(name, children))?.name;
+    case "text":
+      return name.repeat(action.repeat);
+    case "key":
+      return key;
+    case "gate":
+      report("waiting", name, { attempt: job.attempt });
+      while (!existsSync(name)) {
+        await sleep(25);
+      }
+      return;
+    case "fail":
+      throw new NonRetryable("broken");
+  }
+}
+
 async function enqueueEach(steps: Step[]): Promise<string[]> {
   const ids = [];
   for (const step of steps) {
@@ -119,7 +187,8 @@ if (command === "work") {
   const logger = new console.Console(process.stderr);
   const config = { queues: [queue], concurrency: Number(concurrency), graceMs: Number(graceSeconds) * 1000, logger };
   process.once("SIGTERM", () => report("stopping", ""));
-  const handler = route(stepKind.handle(runStep), new Kind<Faulty, unknown>("faulty").handle(runFaulty));
+  const script = scriptKind.handle(({ actions }, job) => performAll(actions, job));
+  const handler = route(stepKind.handle(runStep), new Kind<Faulty, unknown>("faulty").handle(runFaulty), script);
   await work(carillon, { ...config, captureLogs: captureLogs !== undefined }, handler);
 } else {
   await produce(command === "enqueue-batch" ? enqueueBatch : enqueueEach);

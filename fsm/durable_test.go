@@ -314,3 +314,12 @@ func TestDurableStepsHaveNoEffectBelowTheirLevel(t *testing.T) {
 		t.Error("the rows differ")
 	}
 }
+
+func TestADrainingQueueTakesTheChildrenOfAcceptedWork(t *testing.T) {
+	r, e := startOrder(t, func(*storagev1.CreateJob) {})
+	r.must(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Draining: true}})
+	r.suspendOn(e, durableChild("ship"))
+	if children := r.leaseChildren(); children["ship"] == nil {
+		t.Errorf("leased %v, want the child", children)
+	}
+}

@@ -34,3 +34,14 @@ func ReadJournal(r Reader, e *storagev1.Execution) (entries []*storagev1.Journal
 	slices.SortFunc(entries, func(a, b *storagev1.JournalEntry) int { return cmp.Compare(a.Position, b.Position) })
 	return entries
 }
+
+// JournalLength returns how many entries e's journal should have, or -1 if its index is lost.
+func JournalLength(r Reader, e *storagev1.Execution) int {
+	if !e.HasJournal {
+		return 0
+	}
+	if index := rows.Get[storagev1.JournalIndex](r, keys.Journal(e)); index != nil {
+		return int(index.Entries)
+	}
+	return -1
+}

@@ -46,7 +46,11 @@ func LoadJournal(ctx context.Context, s shard.Source, id fsm.Identity, fencing u
 		if !isLeased || fsm.IdentityOf(e) != id {
 			return Journal{}, nil, refuse(fsm.FailedPrecondition, "the lease has ended; stop working on this execution")
 		}
-		return journalPage(r, e, from, p.Limit, false)
+		page, next, err := journalPage(r, e, from, p.Limit, false)
+		if err == nil && int(page.Total) != fsm.JournalLength(r, e) { // the handler would repeat the missing steps
+			return Journal{}, nil, refuse(fsm.NotFound, "entries of the execution's journal are lost; see 'carillon cluster repair'")
+		}
+		return page, next, err
 	})
 }
 

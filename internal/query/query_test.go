@@ -141,3 +141,12 @@ func TestTheSearchForAnExecutionElsewhereEndsAtTheFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestALostJournalDoesNotLoadAsAnEmptyOne(t *testing.T) {
+	s := sameRows{shard.NewLiveMap(shard.EvenMap(1, 1)), memoryState{}}
+	e := &storagev1.Execution{Tenant: "a", JobId: "order", Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, Fencing: 1, HasJournal: true}
+	s.rows[string(fsm.LeasedKey(e.Fencing))], _ = e.MarshalVT()
+	if _, _, err := LoadJournal(t.Context(), s, fsm.IdentityOf(e), e.Fencing, Paging{Limit: 1}); !strings.Contains(fmt.Sprint(err), "are lost") {
+		t.Errorf("got %v, want a refusal that names the loss", err)
+	}
+}

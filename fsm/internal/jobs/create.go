@@ -115,7 +115,7 @@ func (cr *Creator) createWithParent(c *storagev1.CreateJob, parent *storagev1.Pa
 	if cr.Settings.TenantGone(c.Tenant) {
 		return result.Item{Refusal: result.Refuse(result.FailedPrecondition, "tenant %q is deleted", c.Tenant)}
 	}
-	if r := cmp.Or(cr.Settings.NewWorkRefusal(c.OverQuota, c.Template.GetQueue()), cr.dependencyRefusal(c)); r != nil {
+	if r := cr.admissionRefusal(c, parent != nil); r != nil {
 		return result.Item{Refusal: r}
 	}
 	schedule, r := spec.ResolveSchedule(c.Schedule, nil, cr.Tx.Stamp)
@@ -151,6 +151,14 @@ func (cr *Creator) createWithParent(c *storagev1.CreateJob, parent *storagev1.Pa
 		cr.Events.EmitJob(storagev1.EventType_EVENT_TYPE_JOB_PAUSED, c.Tenant, c.JobId, j)
 	}
 	return receipt(j)
+}
+
+// admissionRefusal refuses a job that has no receipt. A child continues accepted work, so a draining queue takes it.
+func (cr *Creator) admissionRefusal(c *storagev1.CreateJob, isChild bool) *result.Refusal {
+	if isChild && c.OverQuota == "" {
+		return cr.dependencyRefusal(c)
+	}
+	return cmp.Or(cr.Settings.NewWorkRefusal(c.OverQuota, c.Template.GetQueue()), cr.dependencyRefusal(c), cr.Settings.StepDrainRefusal(c.Template))
 }
 
 // placeNewJob decides the first occurrence and puts its timer and the template where they belong.

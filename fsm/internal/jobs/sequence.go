@@ -1,7 +1,6 @@
 package jobs
 
 import (
-	"cmp"
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -39,6 +38,6 @@ func (cr *Creator) dependencyRefusal(c *storagev1.CreateJob) *result.Refusal {
 			Message: "an earlier job of this request with the same sequence key was not accepted; send this one again after it",
 		}
 	default:
-		return cmp.Or(spec.ValidRunAtLevel(t, cr.Tx.Meta.Level), cr.Settings.StepDrainRefusal(t))
+		return spec.ValidRunAtLevel(t, cr.Tx.Meta.Level)
 	}
 }

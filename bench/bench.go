@@ -125,8 +125,11 @@ func (c *Config) Validate() error {
 	if err := c.validateScale(); err != nil {
 		return err
 	}
-	if c.Target != "" && (c.Workload == "store" || c.Workload == "sleeping" || c.Workload == scaleWorkload || c.Workload == All) {
+	if c.Target != "" && (c.Workload == "store" || c.Workload == scaleWorkload || c.Workload == All) {
 		return fmt.Errorf("target: cannot be used with %s, which kills and restarts its own server", c.Workload)
+	}
+	if c.Target != "" && findWorkload(c.Workload).baseline != nil {
+		return fmt.Errorf("target: cannot be used with %s, which compares two servers of its own", c.Workload)
 	}
 	if c.GoWorker && !slices.Contains(goWorkloads, c.Workload) {
 		return fmt.Errorf("go-worker: applies only to %s", strings.Join(goWorkloads, ", "))

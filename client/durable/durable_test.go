@@ -124,7 +124,8 @@ func TestCaseD5OneSlotGathersAThousandChildren(t *testing.T) {
 		children := make([]durable.Child[int], 1000)
 		var starting sync.WaitGroup
 		for i := range children {
-			starting.Go(func() { children[i], _ = durable.Start(ctx, fmt.Sprint("child-", i), square, i-1, client.Job{}) })
+			options := client.Job{Schedule: client.After(time.Duration(i%10) * time.Second)}
+			starting.Go(func() { children[i], _ = durable.Start(ctx, fmt.Sprint("child-", i), square, i-1, options) })
 		}
 		starting.Wait()
 		outcomes, err := durable.Gather(ctx, children...)
@@ -135,7 +136,7 @@ func TestCaseD5OneSlotGathersAThousandChildren(t *testing.T) {
 		}
 		return err
 	})
-	f.Advance(time.Second)
+	f.Advance(time.Minute)
 	f.expectEvents("attempt", "attempt", `0 of 1000 child "child-0" failed: negative`)
 	f.expectState("parent", "SUCCEEDED")
 }

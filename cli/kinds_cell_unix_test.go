@@ -28,7 +28,7 @@ type jobOperation struct {
 }
 
 type kindException struct {
-	// flag and in are regular expressions for the flags of a kind and for "OPERATION when STAGE".
+	// flag and in are regular expressions for the name and flags of a kind and for "OPERATION when STAGE".
 	flag, in string
 	// refuses and warns are parts of a message. runs replaces those of the operation.
 	refuses, warns, runs string
@@ -36,7 +36,7 @@ type kindException struct {
 
 func exceptionFor(kind jobKind, operation string) kindException {
 	for _, e := range kindExceptions {
-		if regexp.MustCompile(e.flag).MatchString(kind.flags) && regexp.MustCompile(e.in).MatchString(operation) {
+		if regexp.MustCompile(e.flag).MatchString(kind.name+" "+kind.flags) && regexp.MustCompile(e.in).MatchString(operation) {
 			return e
 		}
 	}
@@ -51,6 +51,8 @@ type kindCell struct {
 	vars map[string]string
 	// pendingRuns is what workers get if no operation changes the job.
 	pendingRuns string
+	// waitReason is how the job is explained before it is due.
+	waitReason string
 	// The standard error of the commands that have succeeded, and of those that have failed.
 	warnings, refusals string
 }
@@ -58,13 +60,13 @@ type kindCell struct {
 // newKindCell creates a job and takes it to a stage.
 func newKindCell(s realServer, kind jobKind, stage string) *kindCell {
 	tenant, due := idhash.Derive("tenant", s.t.Name()), s.Now().Add(time.Second)
+	if durableKinds[kind.name] != nil {
+		due = due.Add(time.Second) // its handler runs first
+	}
 	c := &kindCell{realServer: s, vars: map[string]string{"TENANT": tenant, "A": "a-" + tenant, "B": "b-" + tenant, "TIME": due.Format(time.RFC3339)}}
 	c.vars["FLAGS"] = c.expand(kind.flags)
-	var job struct{ ID, Incarnation string }
-	if err := json.Unmarshal([]byte(c.do("jobs create $FLAGS --queue $A --payload old --label team=x --max-attempts 1 -o json")), &job); err != nil {
-		c.t.Fatal(err, c.refusals)
-	}
-	c.vars["JOB"], c.vars["EXECUTION"] = job.ID, fmt.Sprintf("%s~%s~%s~s~%d", tenant, job.ID, job.Incarnation, due.UnixMilli())
+	c.waitReason = "not-due"
+	c.create(kind, due)
 	switch stage {
 	case "waiting":
 		c.pendingRuns = "a:old"
@@ -77,6 +79,19 @@ func newKindCell(s realServer, kind jobKind, stage string) *kindCell {
 		c.work(errOfKindCell)
 	}
 	return c
+}
+
+func (c *kindCell) create(kind jobKind, due time.Time) {
+	if create := durableKinds[kind.name]; create != nil {
+		e := create(c, due)
+		c.vars["JOB"], c.vars["EXECUTION"] = e.JobId, e.Id
+		return
+	}
+	var job struct{ ID, Incarnation string }
+	if err := json.Unmarshal([]byte(c.do("jobs create $FLAGS --queue $A --payload old --label team=x --max-attempts 1 -o json")), &job); err != nil {
+		c.t.Fatal(err, c.refusals)
+	}
+	c.vars["JOB"], c.vars["EXECUTION"] = job.ID, fmt.Sprintf("%s~%s~%s~s~%d", c.vars["TENANT"], job.ID, job.Incarnation, due.UnixMilli())
 }
 
 func (c *kindCell) expand(line string) string {

@@ -21,6 +21,9 @@ var jobKinds = []jobKind{
 	{"recurring workflow", "--every 10000h --anchor $TIME --steps-file steps.yaml"},
 	{"debounced workflow", "--at $TIME --debounce-key k --steps-file steps.yaml"},
 	{"workflow in a sequence", "--at $TIME --sequence-key k --steps-file steps.yaml"},
+	// See durableKinds.
+	{"suspended", "--at $TIME"},
+	{"child", "--at $TIME"},
 }
 
 // jobOperations says what each operation does to a plain job at some stages: the runs that workers get afterwards, as queue:payload.
@@ -35,6 +38,8 @@ var jobOperations = []jobOperation{
 	{"cancel by filter", "waiting due", "", runLine("executions cancel --queue $A --label team=x")},
 	{"delete", "waiting due", "", runLine("jobs delete $JOB")},
 	{"delete by filter", "waiting due", "", runLine("jobs delete --queue $A --label team=x")},
+	{"signal", "waiting due", "a:old", signals("jobs signal $JOB approved")},
+	{"signal by id", "waiting due", "a:old", signals("executions signal $EXECUTION approved")},
 	{"trigger", "succeeded dead", "a:old", runLine("jobs trigger $JOB")},
 	{"requeue", "dead", "a:old", runLine("dead-letters requeue $EXECUTION")},
 	{"requeue by filter", "dead", "a:old", runLine("dead-letters requeue --queue $A")},
@@ -54,7 +59,7 @@ var jobOperations = []jobOperation{
 		c.do("jobs delete $JOB")
 		c.pipe(file, "apply -f -")
 	}},
-	{"explain", "waiting", "a:old", linePrints("jobs explain $JOB", "not-due")},
+	{"explain", "waiting", "a:old", func(c *kindCell) { c.expectText(c.do("jobs explain $JOB"), c.waitReason) }},
 	{"explain", "due", "a:old", linePrints("jobs explain $JOB", "no-worker")},
 	{"explain", "dead", "", linePrints("jobs explain $JOB", "dead-letters requeue")},
 	{"count jobs", "waiting due", "a:old", linePrints("jobs delete --queue $A --dry-run -o json", `"doneCount": "1"`)},
@@ -80,8 +85,11 @@ var kindExceptions = []kindException{
 	{flag: "--unique-key", in: "create again", runs: "a:old"},
 	{flag: "--debounce-key", in: "create again", runs: "a:new"},
 	// An occurrence has no execution until it is due, and then keeps its payload. A new recurring job has no past occurrences.
-	{flag: "--every", in: "cancel when waiting", refuses: "no execution"},
+	{flag: "--every", in: "(cancel|signal by id) when waiting", refuses: "no execution"},
 	{flag: "--every", in: "cancel by filter when waiting|(update payload|create again) when due", runs: "a:old"},
+	// A signal is for one handler.
+	{flag: "--every", in: "signal when", refuses: "recurring"},
+	{flag: "--steps-file", in: "signal", refuses: "workflow run"},
 }
 
 func TestEveryOperationWorksOnEveryKindOfJob(t *testing.T) {
@@ -109,6 +117,14 @@ func runLine(line string) func(*kindCell) { return func(c *kindCell) { c.do(line
 
 func linePrints(line, want string) func(*kindCell) {
 	return func(c *kindCell) { c.expectText(c.do(line), want) }
+}
+
+func signals(line string) func(*kindCell) {
+	return func(c *kindCell) {
+		if c.do(line); c.refusals == "" {
+			c.expectText(c.do("executions journal $EXECUTION"), "approved")
+		}
+	}
 }
 
 func holdsUntil(pause, resume string) func(*kindCell) {

@@ -26,6 +26,7 @@ var commands = map[protoreflect.Name]string{
 	"PreviewSchedule": "schedule preview", "PreviewResume": "jobs resume", "ListZoneChanges": "schedule zone-changes",
 	"GetExecution": "executions get", "ListExecutions": "executions list", "CancelExecution": "executions cancel",
 	"GetExecutionLogs": "executions logs", "ListSteps": "executions steps",
+	"GetJournal": "executions journal", "SignalExecution": "executions signal", "SignalJob": "jobs signal",
 	"RequeueDeadLetters": "dead-letters requeue", "PurgeDeadLetters": "dead-letters purge",
 	"CreateQueue": "queues create", "GetQueue": "queues get", "ListQueues": "queues list", "UpdateQueue": "queues update",
 	"DeleteQueue": "queues delete", "GetQueueDemand": "queues demand",
@@ -58,7 +59,7 @@ var commands = map[protoreflect.Name]string{
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.
 var workerCalls = map[protoreflect.Name]bool{
 	"Claim": true, "Heartbeat": true, "Complete": true, "HeartbeatExecution": true, "CompleteExecution": true, "Exchange": true,
-	"ListItems": true,
+	"ListItems": true, "RecordJournal": true, "LoadJournal": true,
 }
 
 // TestEveryCallIsReachable walks the proto: each call has a REST route that is served, a command, a method of the client

@@ -87,7 +87,7 @@ export class JournalSender {
         deadline = e.control.signal.aborted ? Math.min(deadline, began + interruptedRetryMs) : deadline;
         const isTransient = mayRepeat(cause, true) || cause.retryAfterMs !== undefined;
         if (!isTransient || performance.now() > deadline || !(await sleep(backoff(tries, cause.retryAfterMs), this.runEnded))) {
-          throw new (cause.code === Code.InvalidArgument ? NonRetryable : Error)(`cannot ${action}`, { cause });
+          throw new (cause.code === Code.InvalidArgument ? NonRetryable : Error)(`cannot ${action}: ${cause.message}`);
         }
       }
     }

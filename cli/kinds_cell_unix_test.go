@@ -34,6 +34,9 @@ type kindException struct {
 	refuses, warns, runs string
 }
 
+// noRuns is an empty list of runs for an exception, in which "" keeps those of the operation.
+const noRuns = " "
+
 func exceptionFor(kind jobKind, operation string) kindException {
 	for _, e := range kindExceptions {
 		if regexp.MustCompile(e.flag).MatchString(kind.name+" "+kind.flags) && regexp.MustCompile(e.in).MatchString(operation) {

@@ -62,6 +62,7 @@ func TestAWaitWithoutADeadlineIsNeverDueOnAVirtualClock(t *testing.T) {
 	c := &kindCell{realServer: startReal(t), vars: map[string]string{"TENANT": "default", "A": "a"}}
 	due := c.Now().Add(time.Hour)
 	createChild(c, due)
+	c.Advance(time.Minute) // past the deadline of the parent's lease
 	c.expectText(c.do("clock show -o json"), `"nextDueTime": "`+due.Format(time.RFC3339))
 	c.Advance(time.Hour)
 	if res, err := c.Client().GetClock(t.Context(), &carillonv1.GetClockRequest{}); err != nil || res.NextDueTime != nil {

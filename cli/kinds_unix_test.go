@@ -90,6 +90,9 @@ var kindExceptions = []kindException{
 	// A signal is for one handler.
 	{flag: "--every", in: "signal when", refuses: "recurring"},
 	{flag: "--steps-file", in: "signal", refuses: "workflow run"},
+	// A suspended job has started, so it keeps its definition, and an export of all jobs leaves it out.
+	{flag: "suspended", in: "update|edit and apply", refuses: "has started"},
+	{flag: "suspended", in: "delete and apply", refuses: "contain no jobs", runs: noRuns},
 }
 
 func TestEveryOperationWorksOnEveryKindOfJob(t *testing.T) {

@@ -260,7 +260,7 @@ func TestSuspendedExecutionsAreCountedAndListedApartFromRetries(t *testing.T) {
 			t.Errorf("suspended=%t lists %v", filter, got)
 		}
 	}
-	a.want(a.do("GET", "/v1/queues/default", ""), 200, `"retrying":"1"`, `"suspended":"1"`)
+	a.want(a.do("GET", "/v1/queues/default?withCounts=true", ""), 200, `"retrying":"1"`, `"suspended":"1"`)
 	s.b.cluster.Shards = []backend.ShardStatus{{ID: 1, Retrying: 3, Suspended: 1}, {ID: 2, Retrying: 4, Suspended: 4}}
 	a.want(a.do("GET", "/v1/cluster", ""), 200, `"retrying":"2"`, `"suspended":"5"`)
 	s.wantWarning(s.step(func(ctx context.Context) error {

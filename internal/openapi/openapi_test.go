@@ -245,6 +245,16 @@ func callWorkers(c *checker) {
 
 	c.ok("POST /v1/workers/exchange", `{"items": [{`+token+`, "released": {}}], "claim": {"worker": "w", "queues": ["idle"]}}`)
 
+	execution, token = claim("sleeps")
+	item := fmt.Sprintf(`{"executionId": %q, %s, `, strings.TrimPrefix(execution, "/v1/executions/"), token)
+	c.ok("POST /v1/workers/journal", `{"items": [`+item+`"name": "a", "run": {"resultJson": [1]}}, `+item+`"name": "b", "sleep": {"duration": "86400s"}}]}`)
+	c.ok("POST "+execution+"/load-journal", `{`+token+`, "payloadFormat": "PAYLOAD_FORMAT_JSON"}`)
+	c.ok("POST "+execution+"/complete", `{`+token+`, "snoozed": {"awaits": ["b"]}}`)
+	c.ok("POST "+execution+"/signal", `{"name": "approved", "payloadJson": true}`)
+	c.ok("POST /v1/jobs/sleeps/signal", `{"name": "paid"}`)
+	c.ok("GET "+execution+"/journal?pageSize=3&payloadFormat=PAYLOAD_FORMAT_JSON", "")
+	c.ok("GET /v1/executions?suspended=true", "")
+
 	_, token = claim("dies")
 	c.ok("POST /v1/workers/complete", `{"worker": "w", "items": [{`+token+`, "failed": {"error": "no such user", "nonRetryable": true}}]}`)
 

@@ -122,7 +122,7 @@ func (r *run) sendJournalWrites(batch []*journalWrite) {
 // settle waits for the attempt's durable calls. It returns their failure or suspension if there is one, and otherwise err, which
 // is the handler's.
 func (e *Execution) settle(err error) error {
-	switch end := e.journal.Wait(); {
+	switch end := e.journal.Wait(err); {
 	case end.IsPermanent:
 		return NonRetryable(end.Failure)
 	case end.Failure != nil:

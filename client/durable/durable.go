@@ -16,21 +16,26 @@
 //
 // # Errors
 //
-// A handler may act on the error of its own function and on a [ChildError]. It should return
-// any other error, such as [ErrSuspended]. That error decides how the attempt ends even if the
-// handler ignores it, and all later calls return it too. Misuse or an exceeded limit makes
-// the execution a dead letter.
+// A function's error is not recorded, so the next attempt calls the function again, and it may
+// then succeed. A failure that selects what the handler does next, such as a declined card, must
+// therefore be returned as the step's value. A [ChildError] is recorded, and is safe to act on.
+//
+// Any other error, such as [ErrSuspended], decides how the attempt ends even if the handler
+// ignores it, and all later calls return it too. Misuse or an exceeded limit makes the execution
+// a dead letter.
 //
 // # Concurrency
 //
 // All functions need a context that derives from a handler's, and are safe for concurrent
 // use. An attempt ends only after the calls that have begun. Once one goroutine is suspended,
-// the others cannot begin a call until the execution resumes, so use children for branches
-// that wait independently.
+// the others cannot begin a call until the execution resumes, so use [Parallel] if any branch
+// waits. A function's error takes precedence over a suspension if the handler returns it, or if
+// it occurs after the suspension and is not a cancellation caused by it.
 package durable
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"reflect"
 	"time"
@@ -66,6 +71,7 @@ func Run[T any](ctx context.Context, name string, f func(context.Context) (T, er
 		}
 		value, err := f(call.Enter(ctx))
 		if err != nil {
+			call.NoteError(ctx, err)
 			return result, err
 		}
 		encoded, err := values.Encode(value, "")
@@ -118,8 +124,8 @@ func sleep(ctx context.Context, name string, s *carillonv1.JournalSleep) error {
 }
 
 // Wait returns the payload of a signal from [client.Client.SignalJob], or [ErrSuspended] until
-// it arrives. An empty payload is T's zero value, and struct{} ignores the payload. The signal's
-// name is also the step's.
+// it arrives. A signal without a payload is true if T can hold a bool, and otherwise T's zero
+// value. The type struct{} ignores the payload. The signal's name is also the step's.
 //
 // If the timeout passes first, ok is false. A timeout of 0 means no limit, and a negative one
 // accepts only a signal that has already arrived.
@@ -139,8 +145,20 @@ func WaitAny[T any](ctx context.Context, name string, timeout time.Duration, sig
 	if entry, err = call.Await(entry, waitItem(&carillonv1.JournalWait{Signals: signals}, timeout)); err != nil {
 		return "", payload, err
 	}
+	if signal = entry.GetReceivedSignal(); signal != "" && len(entry.GetResult()) == 0 {
+		return signal, absentPayload[T](), nil
+	}
 	payload, err = decode[T](call, entry, "")
-	return entry.GetReceivedSignal(), payload, err
+	return signal, payload, err
+}
+
+// absentPayload returns true, as all SDKs do, or the zero value if T cannot represent it.
+func absentPayload[T any]() T {
+	var payload, zero T
+	if json.Unmarshal([]byte("true"), &payload) != nil {
+		return zero
+	}
+	return payload
 }
 
 func waitItem(wait *carillonv1.JournalWait, timeout time.Duration) *carillonv1.RecordJournalItem {

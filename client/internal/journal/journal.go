@@ -55,6 +55,7 @@ type Attempt struct {
 	entries map[string]*carillonv1.JournalEntry
 	used    map[string]bool
 	ending  Ending
+	handler Branch
 	// calls counts the calls in progress, and idle is closed when the last of them ends.
 	calls    int
 	idle     chan struct{}
@@ -68,26 +69,30 @@ func (a *Attempt) Close() {
 	a.isClosed = true
 }
 
-// Wait waits for the calls in progress, and returns how the attempt must end.
-func (a *Attempt) Wait() Ending {
+// Wait waits for the calls in progress, and returns how the attempt must end, given the handler's error.
+func (a *Attempt) Wait(returned error) Ending {
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	if idle := a.idle; a.calls > 0 {
 		a.mu.Unlock()
 		<-idle
 		a.mu.Lock()
 	}
-	return a.ending
+	end := a.ending
+	a.mu.Unlock()
+	if end.Failure == nil && len(end.Awaits) > 0 {
+		end.Failure = a.overriding(&a.handler, returned)
+	}
+	return end
 }
 
 // admit counts a new call, or returns why it must not begin.
-func (a *Attempt) admit() error {
+func (a *Attempt) admit(b *Branch) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case a.ending.Failure != nil:
 		return a.ending.Failure
-	case len(a.ending.Awaits) > 0:
+	case b.current().isSuspended, a.isClosed && len(a.ending.Awaits) > 0:
 		return ErrSuspended
 	case a.isClosed:
 		return errors.New("durable call after the handler has returned")
@@ -102,6 +107,7 @@ func (a *Attempt) admit() error {
 type Call struct {
 	scope   Scope
 	attempt *Attempt
+	branch  *Branch
 	// name is empty if the call has no entry of its own.
 	name string
 }
@@ -116,10 +122,14 @@ func Begin(ctx context.Context) (*Call, error) {
 		return nil, outer.FailPermanently(errors.New("its function cannot make durable calls; move them into the handler"))
 	}
 	a := scope.Attempt()
-	if err := a.admit(); err != nil {
+	branch, ok := ctx.Value(branchKey{attempt: a}).(*Branch)
+	if !ok {
+		branch = &a.handler
+	}
+	if err := a.admit(branch); err != nil {
 		return nil, err
 	}
-	c := &Call{scope: scope, attempt: a}
+	c := &Call{scope: scope, attempt: a, branch: branch}
 	a.load.Do(func() {
 		entries, err := scope.Load()
 		if err != nil {
@@ -235,6 +245,7 @@ func (c *Call) Await(loaded *carillonv1.JournalEntry, item *carillonv1.RecordJou
 	// The name goes first, so that a long list of children cannot displace a deadline.
 	e := &c.attempt.ending
 	e.Awaits, e.AwaitsAll = append([]string{c.name}, e.Awaits[:min(len(e.Awaits), maxAwaits-1)]...), false
+	c.branch.current().isSuspended = true
 	return nil, ErrSuspended
 }
 
@@ -262,6 +273,7 @@ func (c *Call) AwaitChildren(names []string) ([]*carillonv1.JournalEntry, error)
 			e.Awaits = append(e.Awaits, name)
 		}
 	}
+	c.branch.current().isSuspended = true
 	return nil, ErrSuspended
 }
 

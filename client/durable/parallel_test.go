@@ -1,0 +1,120 @@
+package durable_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/durable"
+)
+
+func awaitReply(ctx context.Context) error {
+	_, _, err := durable.Wait[bool](ctx, "reply", 0)
+	return err
+}
+
+func send(ctx context.Context, f func() error) error {
+	return errorOf(durable.Run(ctx, "send", func(context.Context) (int, error) { return 0, f() }))
+}
+
+func failToSend(ctx context.Context) error { return send(ctx, func() error { return io.EOF }) }
+
+// sendAfterSuspension ends a step with f's error after the suspension of another goroutine has cancelled its context.
+func sendAfterSuspension(f func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		group, ctx := errgroup.WithContext(ctx)
+		_ = send(ctx, func() error {
+			group.Go(func() error { return awaitReply(ctx) })
+			<-ctx.Done()
+			return f(ctx)
+		})
+		return group.Wait()
+	}
+}
+
+// besideWait runs a branch after its sibling is suspended, and ignores the error of Parallel.
+func besideWait(branch func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		suspended := make(chan struct{})
+		_ = durable.Parallel(ctx,
+			func(ctx context.Context) error { defer close(suspended); return awaitReply(ctx) },
+			func(ctx context.Context) error { <-suspended; return branch(ctx) })
+		return nil
+	}
+}
+
+func TestOnlyRealErrorsOverrideASuspension(t *testing.T) {
+	f := start(t)
+	cases := map[string]struct {
+		cause    string // empty if the job must be suspended
+		attempts uint32
+		handle   func(context.Context) error
+	}{
+		"joined": {"EOF", 5, func(ctx context.Context) error { return errors.Join(failToSend(ctx), awaitReply(ctx)) }},
+		"formatted": {"send: EOF", 1, func(ctx context.Context) error {
+			err, _ := failToSend(ctx), awaitReply(ctx)
+			return client.NonRetryable(fmt.Errorf("send: %v", err))
+		}},
+		"handled":   {"", 1, func(ctx context.Context) error { _ = failToSend(ctx); return fmt.Errorf("wait: %v", awaitReply(ctx)) }},
+		"late":      {"EOF", 5, sendAfterSuspension(func(context.Context) error { return io.EOF })},
+		"cancelled": {"", 1, sendAfterSuspension(context.Context.Err)},
+		"cause":     {"", 1, sendAfterSuspension(context.Cause)},
+
+		"branch-error":   {"EOF", 5, besideWait(failToSend)},
+		"branch-nested":  {"EOF", 5, besideWait(func(ctx context.Context) error { return durable.Parallel(ctx, failToSend) })},
+		"branch-final":   {"EOF", 1, besideWait(func(context.Context) error { return client.NonRetryable(io.EOF) })},
+		"branch-panic":   {"boom", 5, besideWait(func(context.Context) error { panic("boom") })},
+		"branch-exit":    {"Goexit", 5, besideWait(func(context.Context) error { runtime.Goexit(); return nil })},
+		"branch-handled": {"", 1, besideWait(func(ctx context.Context) error { _ = failToSend(ctx); return nil })},
+		"branch-asleep":  {"", 1, besideWait(func(ctx context.Context) error { _ = durable.Sleep(ctx, "nap", day); return io.EOF })},
+		"branch-must":    {"", 1, besideWait(func(ctx context.Context) error { panic(durable.Sleep(ctx, "nap", day)) })},
+	}
+	f.config.Queues = []string{"cases"}
+	f.Work(f.config, func(ctx context.Context, e *client.Execution) ([]byte, error) { return nil, cases[e.JobID].handle(ctx) })
+	for id := range cases {
+		f.must(f.Client().Create(t.Context(), client.Job{ID: id, Queue: "cases"}))
+	}
+	f.Advance(time.Hour)
+	for id, c := range cases {
+		state := "DEAD"
+		if c.cause == "" {
+			state = "SUSPENDED"
+		}
+		if e := f.expectState(id, state); e.GetAttempt() != c.attempts || !strings.Contains(e.GetError(), c.cause) {
+			t.Errorf("%s: attempt %d ended with %q, want attempt %d and %q", id, e.GetAttempt(), e.GetError(), c.attempts, c.cause)
+		}
+	}
+}
+
+func TestParallelBranchesWaitIndependently(t *testing.T) {
+	f := start(t)
+	remind := func(ctx context.Context) error {
+		_ = durable.Sleep(ctx, "pause", day)
+		_ = f.step(ctx, "remind")
+		return nil
+	}
+	request := func(ctx context.Context) error { return errors.Join(f.step(ctx, "prepare"), f.step(ctx, "send")) }
+	f.work(func(ctx context.Context) error {
+		_ = besideWait(func(ctx context.Context) error {
+			f.note(durable.Parallel(ctx, remind, request))
+			return f.step(ctx, "escalate")
+		})(ctx)
+		return durable.Parallel(ctx, func(ctx context.Context) error { return f.step(ctx, "close") })
+	})
+	f.Advance(time.Hour)
+	f.expectEvents("prepare", "send", durable.ErrSuspended.Error())
+	f.Advance(day)
+	f.expectEvents("remind", "<nil>", "escalate")
+	f.signal("reply", "")
+	f.Advance(0)
+	f.expectEvents("<nil>", "close")
+	f.expectState("parent", "SUCCEEDED")
+}

@@ -130,7 +130,7 @@ class Attempt:
     def imposed_ending(self, raised: BaseException | None = None) -> BaseException | None:
         """Returns the exception with which a durable call has ended the attempt, whatever the task has returned or raised since."""
         if not self._journal.failure:
-            return Suspended() if self._journal.suspensions else None
+            return (self._journal.overriding_error(raised) or Suspended()) if self._journal.suspensions else None
         if not self._journal_error or str(self._journal_error) != self._journal.error:
             self._journal_error = _JOURNAL_ERRORS[self._journal.failure](self._journal.error)
             self._journal_error.__cause__ = raised
@@ -209,6 +209,7 @@ class Attempt:
     def _finish(self, outcome: Message) -> None:
         self.has_returned = True
         self.logged_error = self._journal_error = None  # Its traceback would keep the task's variables alive.
+        self._journal.forget_errors()
         self.host.finish(self._number, outcome)
 
     def _call(self) -> Any:

@@ -52,7 +52,7 @@ class Signal:
 
     name: str
     payload: Any
-    """Its JSON value, or None."""
+    """Its JSON value, or True if it has none."""
 
 
 class ChildFailed(JobFailed):
@@ -111,12 +111,14 @@ class Call:
         if not (received := await self.wait_any(signal, [signal], timeout)):
             return None
         with self._decoding():
-            return _values.convert(True if received.payload is None else received.payload, hint, f"the payload of signal {signal!r}")
+            return _values.convert(received.payload, hint, f"the payload of signal {signal!r}")
 
     async def wait_any(self, name: str, signals: Iterable[str], timeout: Duration | None) -> Signal | None:
         entry = await self._wait(name, {"signals": [signals] if isinstance(signals, str) else list(signals)}, timeout)
+        if not (signal := entry.get("receivedSignal")):
+            return None
         with self._decoding():
-            return Signal(signal, result_of(entry, Any, f"signal {signal!r}")) if (signal := entry.get("receivedSignal")) else None
+            return Signal(signal, result_of(entry, Any, f"signal {signal!r}") if entry.get("result") else True)
 
     async def start(self, name: str, job: Startable[R]) -> Child[R]:
         if not hasattr(job, "_as_child"):
@@ -180,8 +182,8 @@ class Call:
         token = _enclosing.set(self)
         try:
             return await self._invoke(function)
-        except BaseException:
-            self._journal.release(self._name)
+        except BaseException as error:
+            self._journal.note_error(self._name, error)
             if self._journal.suspensions:  # An interrupted function must not have to wait for the end of the suspension.
                 self._journal.raise_if_interrupted()
             raise

@@ -56,6 +56,8 @@ class Journal:
         self._names: set[str] = set()
         self._calls: dict[object, int] = {}  # with their threads
         self._recorded_late: list[str] = []
+        self._function_errors: dict[str, Exception] = {}
+        self._override: BaseException | None = None
         self._has_cut_branch = self._is_closed = False
 
     def begin(self, call: object) -> None:
@@ -81,8 +83,32 @@ class Journal:
                 return self._names.add(name)
         self.fail(Failure.PERMANENT, f"the durable step {name!r} is used twice in one attempt; give each call its own name")
 
-    def release(self, name: str) -> None:
+    def note_error(self, name: str, error: BaseException) -> None:
+        """Frees the name of a function that has failed, and remembers the error so that a suspension cannot hide it."""
         self._names.discard(name)
+        if isinstance(error, Exception) and not isinstance(error.__cause__, Suspended):
+            self._function_errors[name] = error
+            if self.suspensions:
+                self._override = self._override or error
+
+    def overriding_error(self, raised: BaseException | None) -> BaseException | None:
+        """Returns a function's error that the task has raised, or that has occurred after the suspension."""
+        self._override = self._find_function_error(raised, set()) or self._override
+        return self._override
+
+    def _find_function_error(self, error: BaseException | None, seen: set[int]) -> BaseException | None:
+        """Returns error, or a member of its group, if a function has caused it. The context of a Suspended is a handled error."""
+        if error is None or isinstance(error, Suspended) or id(error) in seen:
+            return None
+        seen.add(id(error))
+        if any(error is known for known in self._function_errors.copy().values()):
+            return error
+        if isinstance(members := getattr(error, "exceptions", None), tuple):  # Python 3.10 has no BaseExceptionGroup.
+            return next(filter(None, (self._find_function_error(member, seen) for member in members)), None)
+        return error if self._find_function_error(error.__cause__ or error.__context__, seen) else None
+
+    def forget_errors(self) -> None:
+        self._function_errors, self._override = {}, None
 
     def load(self, entries: Iterable[Message]) -> None:
         with self._lock:

@@ -113,7 +113,7 @@ class AsyncClient:
         """Returns the workflow run with this execution id. The id of one of its steps, such as current().id, works too."""
         return WorkflowRun(self, execution_id)
 
-    async def signal_execution(self, execution_id: str, name: str, payload: object = None) -> None:
+    async def signal_execution(self, execution_id: str, name: str, payload: object = ...) -> None:
         """Is like JobHandle.signal for any execution, such as a run of a recurring job or a workflow's step."""
         await self.call("JournalService/SignalExecution", {"id": execution_id, **_signal(name, payload)}, idempotent=True)
 
@@ -186,7 +186,7 @@ class Client:
     def workflow_run(self, execution_id: str) -> WorkflowRun:
         return self.aio.workflow_run(execution_id)
 
-    def signal_execution(self, execution_id: str, name: str, payload: object = None) -> None:
+    def signal_execution(self, execution_id: str, name: str, payload: object = ...) -> None:
         _background.run(self.aio.signal_execution(execution_id, name, payload))
 
     def journal(self, execution_id: str) -> list[JournalEntry]:
@@ -251,11 +251,11 @@ class JobHandle(Generic[R_co]):
             raise CarillonError("failed_precondition", f"job {self.id} has no run yet, because it is paused")
         return self._client.workflow_run(execution["id"])
 
-    def signal(self, name: str, payload: object = None) -> None:
+    def signal(self, name: str, payload: object = ...) -> None:
         """Sends a signal to a one-shot job, even before it waits. Repeating it succeeds, but another payload raises CarillonError."""
         _background.run(self.signal_async(name, payload))
 
-    async def signal_async(self, name: str, payload: object = None) -> None:
+    async def signal_async(self, name: str, payload: object = ...) -> None:
         await self._client.call(
             "JournalService/SignalJob", {"id": self.id, "tenant": self.tenant, **_signal(name, payload)}, idempotent=True
         )
@@ -345,4 +345,5 @@ class JobHandle(Generic[R_co]):
 
 
 def _signal(name: str, payload: object) -> Message:
-    return {"name": name, "payload": "" if payload is None else to_base64(_values.encode(payload, f"the payload of signal {name}"))}
+    """Sends None as null, because a wait reads an absent payload as True."""
+    return {"name": name, "payload": "" if payload is ... else to_base64(_values.encode(payload, f"the payload of signal {name}"))}

@@ -171,7 +171,7 @@ class Execution:
     @overload
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
-        """Suspends the task until it has the signal. Returns the payload, True if that is absent or null, or None at the timeout."""
+        """Suspends the task until it has the signal. Returns the payload, True if that is absent, or None at the timeout."""
         return run_inline(Call(self._journal).wait(signal, timeout, payload_type))
 
     @overload

@@ -1,0 +1,98 @@
+"""How errors and signal payloads decide the outcome of a durable task."""
+
+import asyncio
+import contextlib
+
+import pytest
+from support import HANG, eventually, outcomes_of
+from test_durable import TWO_ATTEMPTS, task_group
+
+import carillon
+from carillon import current
+
+
+@pytest.mark.parametrize("combine", [asyncio.gather, task_group])
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_function_that_fails_beside_a_wait_is_retried(app, work, combine, is_late, caplog):
+    @app.task(retry=TWO_ATTEMPTS)
+    async def request():
+        job, suspended = current(), asyncio.Event()
+
+        async def wait():
+            try:
+                await job.wait_async("approved")
+            finally:
+                suspended.set()
+
+        async def send():
+            if job.attempt == 1:
+                if is_late:
+                    await suspended.wait()
+                raise ConnectionError("mail is down")
+
+        await combine(job.run_async("send-request", send), wait())
+
+    work(app)
+    eventually((job := request.enqueue()).suspension)
+    assert outcomes_of(app.client, job)[0] == "failed" and "mail is down" in caplog.text
+    assert {entry.name: entry.state for entry in job.journal()} == {"send-request": "done", "approved": "pending"}
+
+
+def test_an_earlier_error_overrides_the_suspension_only_if_it_is_raised(app, work):
+    @app.task
+    def recover(case):
+        try:
+            current().run("parse", int, "no number")
+        except ValueError as error:
+            try:
+                current().wait("repaired")
+            except BaseException as suspension:
+                if case == "handled":
+                    raise
+                raise carillon.NonRetryable(case) from (error if case == "raised" else suspension)
+
+    work(app)
+    eventually(recover.enqueue("handled").suspension)
+    eventually(recover.enqueue("wrapped").suspension)
+    with pytest.raises(carillon.JobFailed, match="raised"):
+        recover.enqueue("raised").result(HANG)
+
+
+def test_a_cancellation_after_the_suspension_is_no_failure(app, work):
+    @app.task
+    async def cancel():
+        pending = asyncio.Future()
+        with contextlib.ExitStack() as stack:
+            stack.callback(pending.cancel)
+            await asyncio.gather(current().run_async("step", lambda: pending), current().wait_async("never"))
+
+    work(app)
+    eventually((job := cancel.enqueue()).suspension)
+    assert outcomes_of(app.client, job) == ["snoozed"]
+
+
+def test_only_an_absent_payload_is_true(app, work):
+    @app.task
+    def approve():
+        return [[current().wait(name), current().wait_any(f"any {name}", [name]).payload] for name in ("absent", "null")]
+
+    job = approve.enqueue()
+    job.signal("absent")
+    job.signal("null", None)
+    work(app)
+    assert job.result(HANG) == [[True, True], [None, None]]
+
+
+def test_a_childs_failure_is_not_retried(app, work):
+    @app.task
+    def child():
+        raise carillon.NonRetryable("out of stock")
+
+    @app.task(retry=TWO_ATTEMPTS)
+    def parent():
+        current().start("child", child.job()).result()
+
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="out of stock"):
+        (job := parent.enqueue()).result(HANG)
+    assert outcomes_of(app.client, job) == ["snoozed", "failed_final"]

@@ -110,10 +110,12 @@ export class Calls {
   /** Makes the attempt wait for some entries. The promise rejects when the attempt suspends or ends. */
   park(names: string[], cause: "wait" | "child" | "gather"): Promise<never> {
     return new Promise((_, reject) => {
-      this.throwIfHalted();
       // Sleeps and waits come first, so that maxAwaits drops children rather than deadlines.
       this.#parked[cause === "wait" ? "unshift" : "push"]({ names, cause, reject });
-      if (this.#closed) {
+      const { signal } = this.#execution.control;
+      if (this.halted || signal.aborted) {
+        this.halt(this.halted ?? (signal.reason as Error));
+      } else if (this.#closed) {
         this.#rejectParked(this.#closed);
       }
       this.#suspendWhenIdle();
@@ -139,10 +141,11 @@ export class Calls {
     this.halt(Object.assign(new Suspended(`the job is suspended at "${awaits[0]}"`), { awaits, awaitsAll }));
   }
 
-  #rejectParked(error: Error): void {
+  /** Always rejects with Suspended, because any other error ends the process if the handler does not await the branch yet. */
+  #rejectParked(cause: Error): void {
     for (const { reject } of this.#parked.splice(0)) {
       this.#runtime?.tolerateSuspensions();
-      reject(error);
+      reject(cause instanceof Suspended ? cause : new Suspended("the attempt has ended", { cause }));
     }
   }
 

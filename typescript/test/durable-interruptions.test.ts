@@ -14,7 +14,7 @@ for (const cause of ["interruption", "failure"]) {
     let rejection: unknown;
     const body = async (e: Execution, signal: AbortSignal) => {
       const child = await e.start("child", { queue: "unserved" });
-      const branch = child.result().catch((error) => (rejection = error));
+      const branch = child.result().catch((error: unknown) => (rejection = error));
       await e.run("slow", () => (cause === "failure" ? "x".repeat(300_000) : (stop.abort(), once(signal, "abort").then(() => {}))));
       await branch;
     };

@@ -490,6 +490,7 @@ func limitEdges() map[string][]edge {
 		// The transport's, tested in transport_test.go, intake_test.go and turns_test.go, and package manifest's.
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
 		// Tested with the calls that they apply to, in package fsm and in package roster.
+		"journal": nil, "journal_names": nil, // journal_test.go, and durable_limits_test.go in package fsm
 		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "explained_runs": nil, "view_pages": nil, "dead_groups": nil,
 		// Tested in queue_demand_test.go.
 		"queue_demand": nil,

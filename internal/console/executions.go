@@ -206,6 +206,9 @@ func newExecutionRow(e *v1.Execution) executionRow {
 		if e.Suspension != nil {
 			row.Event = "Resumes"
 		}
+		if len(e.Suspension.GetSignals()) > 0 || e.Suspension.GetChildren() > 0 {
+			row.Event = "Times out"
+		}
 	case v1.ExecutionState_EXECUTION_STATE_LEASED, v1.ExecutionState_EXECUTION_STATE_RUNNING:
 		row.Event, row.EventTime = "Started", e.StartTime
 		if n := len(e.Attempts); n > 0 {

@@ -21,10 +21,10 @@ func (r *request) explain(jobID, executionID string) (shown []explanation) {
 		return []explanation{{Explanation: &v1.Explanation{Message: notice}}}
 	}
 	for _, e := range res.GetExplanations() {
-		if !e.Blocking && !setbacks[e.Reason] {
+		item := explanation{Explanation: e}
+		if !e.Blocking && !setbacks[e.Reason] && !item.IsSuspension() {
 			continue
 		}
-		item := explanation{Explanation: e}
 		if kind, name, ok := strings.Cut(e.Subject, ":"); ok {
 			item.SubjectAddress, item.SubjectName = r.subjectAddress(kind, name), "Open the "+kind
 		}

@@ -161,5 +161,5 @@ func executionState(e *v1.Execution) badge {
 	if len(s.Signals) == 0 {
 		label = labelOf(statename.Execution(e))
 	}
-	return badge{Label: label, Tone: "neutral", Reason: "It is " + statename.Execution(e) + ", and occupies no worker."}
+	return badge{Label: label, Tone: "neutral", Reason: "It is " + statename.Execution(e) + "."}
 }

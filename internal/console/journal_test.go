@@ -98,7 +98,7 @@ func TestAWaitingJobIsShownAsSuspendedUntilItIsSignalled(t *testing.T) {
 		return err
 	})
 	id := v.executionID()
-	v.expect(`name="name" value="&lt;ok&gt; "`, "!notice warn explanation")
+	v.expect(`name="name" value="&lt;ok&gt; "`, `class="notice explanation"`)
 	for _, address := range []string{"job?id=order-42", "execution?id=" + id, "jobs", "executions", "executions?state=suspended"} {
 		v.open(address).expect("Waiting for a signal", "!Retrying</span>", "!Retry now", "!<ok>")
 	}

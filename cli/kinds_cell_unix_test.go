@@ -54,8 +54,8 @@ type kindCell struct {
 	vars map[string]string
 	// pendingRuns is what workers get if no operation changes the job.
 	pendingRuns string
-	// waitReason is how the job is explained before it is due.
-	waitReason string
+	// waitReason is how the job is explained before it is due, and deadAdvice the command suggested for its dead letter.
+	waitReason, deadAdvice string
 	// The standard error of the commands that have succeeded, and of those that have failed.
 	warnings, refusals string
 }
@@ -68,7 +68,7 @@ func newKindCell(s realServer, kind jobKind, stage string) *kindCell {
 	}
 	c := &kindCell{realServer: s, vars: map[string]string{"TENANT": tenant, "A": "a-" + tenant, "B": "b-" + tenant, "TIME": due.Format(time.RFC3339)}}
 	c.vars["FLAGS"] = c.expand(kind.flags)
-	c.waitReason = "not-due"
+	c.waitReason, c.deadAdvice = "not-due", "dead-letters requeue"
 	c.create(kind, due)
 	switch stage {
 	case "waiting":

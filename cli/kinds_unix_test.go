@@ -61,7 +61,7 @@ var jobOperations = []jobOperation{
 	}},
 	{"explain", "waiting", "a:old", func(c *kindCell) { c.expectText(c.do("jobs explain $JOB"), c.waitReason) }},
 	{"explain", "due", "a:old", linePrints("jobs explain $JOB", "no-worker")},
-	{"explain", "dead", "", linePrints("jobs explain $JOB", "dead-letters requeue")},
+	{"explain", "dead", "", func(c *kindCell) { c.expectText(c.do("jobs explain $JOB"), c.deadAdvice) }},
 	{"count jobs", "waiting due", "a:old", linePrints("jobs delete --queue $A --dry-run -o json", `"doneCount": "1"`)},
 	{"count backlog", "due", "a:old", linePrints("queues get $A -o json", `"ready": "1"`)},
 	{"count dead letters", "dead", "", linePrints("dead-letters groups -o json", `"count": "1"`)},
@@ -93,6 +93,8 @@ var kindExceptions = []kindException{
 	// A suspended job has started, so it keeps its definition, and an export of all jobs leaves it out.
 	{flag: "suspended", in: "update|edit and apply", refuses: "has started"},
 	{flag: "suspended", in: "delete and apply", refuses: "contain no jobs", runs: noRuns},
+	// The parent has recorded the failure.
+	{flag: "^child", in: "requeue (elsewhere )?when", warns: "does not reach its parent"},
 }
 
 func TestEveryOperationWorksOnEveryKindOfJob(t *testing.T) {

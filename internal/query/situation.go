@@ -39,6 +39,8 @@ type Situation struct {
 	Workflows map[*storagev1.Execution]fsm.RunView
 	// Outdated lists, for each dead letter in CurrentRuns, the settings that its job has changed since.
 	Outdated map[*storagev1.Execution][]string
+	// Journals covers the first few dead letters and suspended executions in CurrentRuns.
+	Journals map[*storagev1.Execution]JournalSummary
 	// Head is the job that the job's execution is blocked by, if any.
 	Head fsm.OneShot
 
@@ -96,6 +98,7 @@ func situationOf(r fsm.Reader, job fsm.JobRef, executionID string, nowMS int64) 
 		}
 	}
 	s.readDependencies(r)
+	s.readJournals(r)
 	s.readSettings(r, nowMS)
 	return s, nil
 }

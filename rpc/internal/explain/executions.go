@@ -154,6 +154,8 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 	switch {
 	case isStep(e):
 		f.listSteps(fsm.RunID(e))
+	case e.Parent.GetReported():
+		referToParent(f, e.Parent)
 	case in.Job == nil:
 		f.fix("", "") // nothing can run without the job
 	case f.Command == "" && in.Job.Sequence == nil: // a job in a sequence cannot be triggered
@@ -176,8 +178,12 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 		cause, remedy = "it exceeded its run timeout", "Requeue it, which resumes the unfinished steps with a new time limit"
 	}
 	f := note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), cause)
+	f.Message += in.unreceivedSignals(e)
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
+	}
+	if e.Parent.GetReported() { // see referToParent
+		return f
 	}
 	return in.requeue(f, remedy, e)
 }
@@ -206,6 +212,9 @@ func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) findi
 			remedy, words = "Correct the step that returned the result, and repeat it", words+" --repeat-step "+source
 		}
 	}
+	if len(in.Journals[e].FailedChildren) > 0 {
+		return in.forgetChildren(f, remedy, words, e)
+	}
 	return f.fix(remedy, command(words, fsm.ExecutionID(e)))
 }
 
@@ -216,7 +225,7 @@ func deadCause(e *storagev1.Execution) string {
 	case storagev1.DeadReason_DEAD_REASON_RESTORED:
 		return skips["skipped_restored"].cause
 	}
-	cause := "it failed after " + count(uint64(e.Attempt), "attempt")
+	cause := "it failed after " + failedAttempts(e)
 	if fsm.RetryOf(e).GetMaxElapsedMs() > 0 && strings.HasPrefix(e.Error, "no retry within retry.max_elapsed") {
 		cause += ", and the time limit for its attempts allowed no more"
 	}

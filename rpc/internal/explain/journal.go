@@ -6,18 +6,20 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shellword"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// maxNamedSignals limits how many signals a message lists.
-const maxNamedSignals = 5
+// maxNames limits how many signals or children a message lists.
+const maxNames = 5
 
 // suspended explains an execution whose handler sleeps or waits. That is its normal course, so it is not reported as blocked.
 func (in *Input) suspended(e *storagev1.Execution) finding {
 	s, id := e.Suspension, fsm.ExecutionID(e)
 	f := note(v1.Reason_REASON_SLEEPING, "%s %s.", runName(e), describeSuspension(s)).until(s.DeadlineMs)
+	f.Message += in.unreceivedSignals(e)
 	switch {
 	case len(s.Signals) > 0:
 		words := "carillon executions signal "
@@ -39,10 +41,10 @@ func (in *Input) suspended(e *storagev1.Execution) finding {
 // describeSuspension returns the predicate of a sentence about an execution.
 func describeSuspension(s *storagev1.Suspension) string {
 	var sources []string
-	for _, name := range s.Signals[:min(len(s.Signals), maxNamedSignals)] {
+	for _, name := range s.Signals[:min(len(s.Signals), maxNames)] {
 		sources = append(sources, "the signal "+strconv.Quote(name))
 	}
-	if len(s.Signals) > maxNamedSignals {
+	if len(s.Signals) > maxNames {
 		sources = append(sources, "further signals")
 	}
 	switch {
@@ -69,4 +71,88 @@ func (in *Input) nameParent(first *v1.Explanation) {
 	if p := in.Job.GetParent(); p != nil {
 		first.Message += fmt.Sprintf(" The job is the child %q of execution %s.", p.Name, p.ExecutionId)
 	}
+}
+
+// listNames returns a phrase such as `the signals "a", "b"`.
+func listNames(singular, plural string, names []string) string {
+	if len(names) == 1 {
+		return fmt.Sprintf("the %s %q", singular, names[0])
+	}
+	var quoted []string
+	for _, name := range names[:min(len(names), maxNames)] {
+		quoted = append(quoted, strconv.Quote(name))
+	}
+	text := "the " + plural + " " + strings.Join(quoted, ", ")
+	if len(names) > maxNames {
+		text += fmt.Sprintf(" and %d more", len(names)-maxNames)
+	}
+	return text
+}
+
+// unreceivedSignals returns a sentence to append, which helps to notice a misspelt signal, or "".
+func (in *Input) unreceivedSignals(e *storagev1.Execution) string {
+	if names := in.Journals[e].UnreceivedSignals; len(names) > 0 {
+		return " No wait has received " + listNames("stored signal", "stored signals", names) + "."
+	}
+	return ""
+}
+
+// forgetChildren completes the advice for a dead letter with failed children. words is its requeue command without the id. That
+// command is withheld if it is known to repeat a child's work.
+func (in *Input) forgetChildren(f finding, remedy, words string, e *storagev1.Execution) finding {
+	var failed, requeued, unknown []string
+	for _, child := range in.Journals[e].FailedChildren {
+		failed = append(failed, child.Name)
+		switch c := child.Current; {
+		case c == nil || !in.MayRead(c.Tenant, c.Template.GetQueue()):
+			unknown = append(unknown, child.Name)
+		case !query.HasEnded(c) || c.State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+			requeued = append(requeued, child.Name)
+		}
+	}
+	f.Message += " The failure or cancellation of " + listNames("child", "children", failed) + " is recorded in its journal, so a plain " +
+		"requeue gets the same outcome. If that is why it failed, requeue it with --forget NAME, which starts that child again as a new job."
+	if len(requeued) > 0 {
+		f.Message += " However, a separate requeue of " + listNames("child", "children", requeued) +
+			" is under way or has succeeded, so --forget would do that work twice."
+	}
+	if len(unknown) > 0 {
+		f.Message += " Check first that nobody has requeued " + listNames("child", "children", unknown) + "."
+	}
+	if len(requeued) > 0 || len(failed) > query.MaxInspectedChildren {
+		return f.fix("List its children", command("executions journal", fsm.ExecutionID(e)))
+	}
+	for _, name := range failed {
+		words += " --forget " + shellword.Quote(name)
+	}
+	return f.fix(remedy+", and start its failed children again", command(words, fsm.ExecutionID(e)))
+}
+
+// referToParent replaces the advice for a child whose failure its parent has recorded, because repairing both would run the child twice.
+func referToParent(f finding, p *storagev1.Parent) {
+	f.Message += " Its parent has recorded its first outcome, so the result of a requeue or another run does not reach the parent."
+	if id, err := fsm.ParseExecutionID(p.ExecutionId); err == nil {
+		f.fix("Look at the parent", command("jobs explain --tenant "+shellword.Quote(id.Tenant)+" --execution "+shellword.Quote(p.ExecutionId), id.JobID))
+	}
+}
+
+// failedAttempts counts the attempts of a dead letter. With a journal, it leaves out those that ended in a wait.
+func failedAttempts(e *storagev1.Execution) string {
+	if !e.HasJournal {
+		return count(uint64(e.Attempt), "attempt")
+	}
+	var failed uint64
+	for _, at := range e.Attempts {
+		if at.Outcome != storagev1.Outcome_OUTCOME_SNOOZED && at.Outcome != storagev1.Outcome_OUTCOME_RELEASED {
+			failed++
+		}
+	}
+	text := count(max(failed, 1), "attempt") // an invalid wait is a failure too
+	if e.AttemptsTotal > uint64(len(e.Attempts)) {
+		text = "at least " + text
+	}
+	if failed < uint64(e.Attempt) {
+		text += ", not counting suspensions"
+	}
+	return text
 }

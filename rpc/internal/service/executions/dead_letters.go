@@ -196,6 +196,7 @@ func (s *Service) deadLettersByID(
 	var notes *storagev1.RequeueNotes
 	open := false // set if an error leaves the outcome unknown
 	var released query.Blocked
+	var requeued []fsm.Identity
 	proposing, stop := context.WithCancel(ctx)
 	defer stop()
 	s.Shards.ProposeChunks(proposing, parts, func(c *propose.Chunk) *storagev1.Command {
@@ -220,13 +221,16 @@ func (s *Service) deadLettersByID(
 		case item.Refusal == nil:
 			task.DoneCount++
 			notes = fsm.AddRequeueNotes(notes, item.Notes.GetNotes()...)
-			if !isRequeue && !item.Duplicate {
+			if isRequeue {
+				requeued = append(requeued, list.ids[i])
+			} else if !item.Duplicate {
 				released.Add(blocked[i])
 			}
 		case item.Refusal.Code != fsm.NotFound:
 			refusals = append(refusals, item.Refusal)
 		}
 	})
+	s.warnOfReportedChild(ctx, requeued)
 	warnOfNotes(ctx, notes)
 	warnOfReleased(ctx, released)
 	var refused error

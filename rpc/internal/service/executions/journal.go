@@ -2,6 +2,11 @@ package executions
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/query"
@@ -15,6 +20,9 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
+
+// reportedChildTimeout limits how long the search for a warning delays the response to a requeue.
+const reportedChildTimeout = time.Second
 
 // GetJournal implements JournalService.
 func (s *Service) GetJournal(ctx context.Context, req *carillonv1.GetJournalRequest) (*carillonv1.GetJournalResponse, error) {
@@ -62,6 +70,10 @@ func (s *Service) signal(
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
+	if len(payload) > 0 && !json.Valid(payload) {
+		call.Warn(ctx, "signal_not_json", "the signal is stored, but its payload is not JSON, which the SDKs' handlers expect; if the handler "+
+			"fails, requeue its dead letter with --forget and the name of the wait, and then send the signal again with --payload-json")
+	}
 	err = propose.RetryIfMoved(func() error {
 		found, err := find()
 		if err == nil {
@@ -78,6 +90,8 @@ func (s *Service) signal(
 		}
 		if items[0].State == storagev1.ExecutionState_EXECUTION_STATE_DEAD {
 			warnOfDeadRecipient(ctx, found.Row)
+		} else if !items[0].Duplicate { // an earlier wait may have received a duplicate
+			warnOfOtherWait(ctx, found.Row, name)
 		}
 		res = &carillonv1.SignalExecutionResponse{ExecutionId: id, CreateTime: convert.Time(items[0].CreatedMS)}
 		return nil
@@ -92,4 +106,30 @@ func warnOfDeadRecipient(ctx context.Context, e *storagev1.Execution) {
 	}
 	call.WarnOfState(ctx, "execution_dead", "the signal is stored, but the execution %s, so its handler receives it only after a requeue: "+
 		"carillon dead-letters requeue %s", what, shellword.Argument(id))
+}
+
+// warnOfOtherWait warns of a signal that may be misspelt, because e waits only for others.
+func warnOfOtherWait(ctx context.Context, e *storagev1.Execution, name string) {
+	awaited := e.Suspension.GetSignals()
+	if len(awaited) == 0 || e.Suspension.MoreSignals || slices.Contains(awaited, name) {
+		return
+	}
+	other := "another signal"
+	if guard.CallerOf(ctx).MayRead(e.Tenant, e.Template.GetQueue()) {
+		if other = strconv.Quote(awaited[0]); len(awaited) > 1 {
+			other += fmt.Sprintf(" or %d more", len(awaited)-1)
+		}
+	}
+	call.WarnOfState(ctx, "signal_not_awaited", "the signal %q is stored for a later wait, but the execution is now waiting for %s; "+
+		"check the spelling", name, other)
+}
+
+// warnOfReportedChild warns if a requeued execution is a child whose parent has already recorded its failure.
+func (s *Service) warnOfReportedChild(ctx context.Context, requeued []fsm.Identity) {
+	reading, cancel := context.WithTimeout(ctx, reportedChildTimeout)
+	defer cancel()
+	if e := query.FindReportedChild(reading, s.Shards, requeued); e != nil {
+		call.WarnOfState(ctx, "parent_not_updated", "the child %q runs again, but its result does not reach its parent, which has recorded the "+
+			"failure; requeueing the parent with --forget would start a second child. The parent is %s", e.Parent.Name, e.Parent.ExecutionId)
+	}
 }

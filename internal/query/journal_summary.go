@@ -1,0 +1,92 @@
+package query
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+const (
+	// maxSummarizedJournals limits the journals that a Situation reads, because each may have several megabytes.
+	maxSummarizedJournals = 5
+	// MaxInspectedChildren limits how many failed children of an execution are looked up.
+	MaxInspectedChildren = 10
+)
+
+// JournalSummary has the entries of a journal that may need an operator's attention.
+type JournalSummary struct {
+	// FailedChildren is set only for a dead letter.
+	FailedChildren []FailedChild
+	// UnreceivedSignals names the signals that no wait has received.
+	UnreceivedSignals []string
+}
+
+// FailedChild is a child whose recorded outcome is a failure or a cancellation.
+type FailedChild struct {
+	Name string
+	// Current is its execution, or nil if that is gone or was not looked up.
+	Current *storagev1.Execution
+}
+
+func (s *Situation) readJournals(r fsm.Reader) {
+	s.Journals = map[*storagev1.Execution]JournalSummary{}
+	for _, e := range slices.Concat(s.Finished, s.Pending) {
+		isRelevant := e.Suspension != nil || e.HasJournal && e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD
+		if isRelevant && len(s.Journals) < maxSummarizedJournals {
+			s.Journals[e] = summarizeJournal(r, e)
+		}
+	}
+}
+
+func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
+	received := map[string]bool{}
+	for _, entry := range fsm.ReadJournal(r, e) {
+		hasFailed := entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED || entry.State == storagev1.JournalState_JOURNAL_STATE_CANCELLED
+		switch {
+		case entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL:
+			s.UnreceivedSignals = append(s.UnreceivedSignals, entry.Name)
+		case entry.ReceivedSignal != "":
+			received[entry.ReceivedSignal] = true
+		case hasFailed && e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD:
+			var child fsm.OneShot
+			if len(s.FailedChildren) < MaxInspectedChildren {
+				child, _ = fsm.FindOneShot(r, e.Tenant, entry.ChildJobId)
+			}
+			s.FailedChildren = append(s.FailedChildren, FailedChild{Name: entry.Name, Current: child.Execution})
+		}
+	}
+	s.UnreceivedSignals = slices.DeleteFunc(s.UnreceivedSignals, func(name string) bool { return received[name] })
+	return s
+}
+
+// FindReportedChild returns one of the executions that is a child and has already reported an outcome to its parent, or nil. It skips
+// the shards that cannot be read.
+func FindReportedChild(ctx context.Context, s shard.Source, ids []fsm.Identity) *storagev1.Execution {
+	found, jobs := make([]*storagev1.Execution, len(ids)), map[int]fsm.JobRef{}
+	for i, id := range ids {
+		if id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE && strings.HasPrefix(id.JobID, "{") { // every child has a tag
+			jobs[i] = jobOf(id)
+		}
+	}
+	failed, _ := ofJobs(ctx, s, jobs, func(r fsm.Reader, indexes []int) {
+		for _, i := range indexes {
+			if fsm.ReadJob(r, ids[i].Tenant, ids[i].JobID).GetParent() == nil {
+				continue
+			}
+			if e, _, _ := fsm.Find(r, ids[i].String()); e.GetParent().GetReported() {
+				found[i] = e
+				return
+			}
+		}
+	})
+	for i := range found {
+		if failed[i] == nil && found[i] != nil {
+			return found[i]
+		}
+	}
+	return nil
+}

@@ -1,0 +1,98 @@
+package rpc
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// adviceFor returns the first explanation of a job, with its command in angle brackets.
+func (s jobScene) adviceFor(jobID string) string {
+	first := s.explain(jobID).Explanations[0]
+	return fmt.Sprintf("%s <%s>", first.Message, first.Command)
+}
+
+func (s jobScene) failNextLease() *carillonv1.Lease {
+	s.b.pass(1)
+	lease := s.wantLeases(1)[0]
+	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+	return lease
+}
+
+func (s jobScene) warningsOfRequeue(id string, forget ...string) string {
+	return s.step(func(ctx context.Context) error {
+		return errorAlone(s.RequeueDeadLetters(ctx, &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{id}, Forget: forget}))
+	})
+}
+
+func (s jobScene) warningsOfSignal(name, payload string) string {
+	return s.step(func(ctx context.Context) error {
+		return errorAlone(s.SignalJob(ctx, &carillonv1.SignalJobRequest{Id: "j", Name: name, Payload: []byte(payload)}))
+	})
+}
+
+func TestTheAdviceForAFailedChildDoesNotRunItTwice(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	parent := s.suspendAt("j", `"child":{}`)
+	child := s.failNextLease()
+	s.failNextLease()
+	shows(t, s.adviceFor("j"), "after 1 attempt, not counting suspensions", `the child "x" is recorded`, "requeue --forget x "+parent)
+	shows(t, s.adviceFor(child.JobId), "does not reach the parent", "<carillon jobs explain --tenant default --execution "+parent+" j>")
+
+	s.wantWarning(s.warningsOfRequeue(child.ExecutionId), "parent_not_updated", parent)
+	shows(t, s.adviceFor("j"), "twice", "<carillon executions journal")
+	s.failNextLease()
+	shows(t, s.adviceFor("j"), "requeue --forget x "+parent)
+	s.warningsOfRequeue(child.ExecutionId)
+	must(s.finish(s.wantLeases(1)[0], &carillonv1.Succeeded{}))
+	shows(t, s.adviceFor("j"), "twice", "<carillon executions journal")
+	s.wantWarning(s.warningsOfRequeue(parent, "x"))
+}
+
+func TestTheAdviceForCancelledChildrenIsBounded(t *testing.T) {
+	for n, want := range map[int]string{2: "requeue --forget 'c 0' --forget 'c 1' ", 11: `requeued the child "c 10". <carillon executions journal`} {
+		s := newJobScene(t, fsm.MaxLevel)
+		parent := s.claimOne(&carillonv1.JobSpec{Id: "j"})
+		s.recordEntries(parent, numberedTexts(`"name":"c %d","child":{}`, n)...)
+		s.b.pass(1)
+		for _, child := range s.wantLeases(n) {
+			must(s.finish(child, &carillonv1.Failed{}))
+			must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: child.ExecutionId}))
+			shows(t, s.adviceFor(child.JobId), "was cancelled", "<carillon jobs explain")
+		}
+		must(s.finish(parent, &carillonv1.Failed{NonRetryable: true}))
+		shows(t, s.adviceFor("j"), "after 1 attempt.", want)
+	}
+}
+
+func TestASignalThatIsNotJSONGetsAWarningWhoseRepairWorks(t *testing.T) {
+	const wait = `"wait":{"signals":["approved"]}`
+	s := newJobScene(t, fsm.MaxLevel)
+	id := s.suspendAt("j", wait)
+	s.wantWarning(s.warningsOfSignal("approved", "yes"), "signal_not_json", "--forget")
+	lease := s.wantLeases(1)[0]
+	s.recordEntries(lease, `"name":"x",`+wait)
+	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+	s.wantWarning(s.warningsOfRequeue(id, "x"))
+	s.wantWarning(s.warningsOfSignal("approved", `"yes"`))
+}
+
+func TestAMisspeltSignalIsPointedOut(t *testing.T) {
+	const wait = `"wait":{"signals":["approved"]}`
+	s := newJobScene(t, fsm.MaxLevel)
+	s.suspendAt("j", wait)
+	s.wantWarning(s.warningsOfSignal("aproved", ""), "signal_not_awaited", "approved")
+	s.wantWarning(s.warningsOfSignal("approved", ""))
+	lease := s.wantLeases(1)[0]
+	s.recordEntries(lease, `"name":"x",`+wait, `"name":"y","wait":{"signals":["paid"]}`)
+	must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"y"}}))
+	s.wantWarning(s.warningsOfSignal("approved", ""))
+	shows(t, s.adviceFor("j"), `No wait has received the stored signal "aproved".`)
+	for _, name := range numberedTexts("%d", 6) {
+		s.warningsOfSignal(name, "")
+	}
+	shows(t, s.adviceFor("j"), `signals "aproved", "0", "1", "2", "3" and 2 more.`)
+}

@@ -72,7 +72,8 @@ func (in *entry) checkMissed(j *jobModel, ev *storagev1.Event) {
 }
 
 // overdueTimers returns the timers before beforeMS that should have fired. The others wait for a worker, which requires that they
-// have no other effect and that the shard has stopped its clock for missed jobs. waiting has the ids of their jobs.
+// have no other effect and that the shard has stopped its clock for missed jobs. waiting has the ids of the jobs
+// whose due timers may wait, and says whether those are before beforeMS.
 func (n *node) overdueTimers(shard uint32, beforeMS int64) (late []string, waiting map[string]bool) {
 	rows := n.rows(shard)
 	// A cron job that has waited beyond its horizon gets an overdue timer, possibly just after the backlog has ended.
@@ -81,13 +82,14 @@ func (n *node) overdueTimers(shard uint32, beforeMS int64) (late []string, waiti
 	waiting = map[string]bool{}
 	rows.Scan([]byte{fsm.KindTimer}, []byte{fsm.KindTimer + 1}, func(key, value []byte) bool {
 		t, err := fsm.DecodeTimer(key, value)
-		if err == nil && t.AtMS >= beforeMS {
+		if err == nil && t.AtMS > max(beforeMS, n.clockMS()) {
 			return false
 		}
-		if work, err := fsm.ReadTimerWork(rows, key, value); err != nil || !mayWait || !work.CanWait {
+		// A job that catches up one occurrence at a time has a recent timer for an old occurrence.
+		if work, err := fsm.ReadTimerWork(rows, key, value); err == nil && mayWait && work.CanWait {
+			waiting[jobOfTimer(key)] = t.AtMS < beforeMS || waiting[jobOfTimer(key)]
+		} else if t.AtMS < beforeMS {
 			late = append(late, string(key))
-		} else {
-			waiting[jobOfTimer(key)] = true
 		}
 		return true
 	})

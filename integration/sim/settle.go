@@ -146,7 +146,9 @@ func (c *cluster) punctual() (hasBacklog bool) {
 			c.fail("L1: shard %d: timer %q is overdue", shard, late[0])
 		}
 		c.model.overdue(shard, beforeMS, waiting)
-		hasBacklog = hasBacklog || len(waiting) > 0
+		for _, isOverdue := range waiting {
+			hasBacklog = hasBacklog || isOverdue
+		}
 	}
 	return hasBacklog
 }

@@ -184,3 +184,13 @@ func TestRepeatable(t *testing.T) {
 		}
 	}
 }
+
+// A paced job has a recent timer for an old occurrence, which is not overdue while it waits for a worker.
+func TestAPacedCatchUpMayWaitBehindABacklog(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a long seed")
+	}
+	if _, err := Run(configOf(2086)); err != nil {
+		t.Error(err)
+	}
+}

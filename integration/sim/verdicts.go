@@ -196,7 +196,7 @@ func (in *entry) verdict(s *series, jobID string, from, to int64, count uint64) 
 // overdue checks S4: every occurrence that was due before beforeMS has a verdict, unless its job is paused or waiting for a worker.
 func (m *model) overdue(shard uint32, beforeMS int64, waiting map[string]bool) {
 	for id, s := range m.shards[shard].series {
-		if waiting[id] {
+		if _, isWaiting := waiting[id]; isWaiting {
 			s.waitedAt = m.c.now
 		}
 		// A cron job that has waited beyond its horizon needs a moment to get the next one.

@@ -23,7 +23,7 @@ RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
 # Pure packages start no goroutines, so the race detector would only slow their tests down.
 PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
-RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./rpc/% ./client ./client/internal/% ./command ./relay ./notify ./internal/%,$(PACKAGES)))
+RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./rpc/% ./client ./client/durable ./client/internal/% ./command ./relay ./notify ./internal/%,$(PACKAGES)))
 # These packages have tests of memory use that need cgo, and that a race build leaves out.
 ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
 

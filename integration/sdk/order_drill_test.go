@@ -250,7 +250,9 @@ func (d *orderDrill) verifyOrder(i int, ledger map[effect]string, counts map[str
 		d.t.Errorf("%s is %s: %s", id, record(e), e.GetError())
 	}
 	for _, a := range e.GetAttempts() {
-		if counts["attempts with "+a.GetOutcome().String()]++; a.GetOutcome() == carillonv1.Outcome_OUTCOME_FAILED {
+		counts["attempts with "+a.GetOutcome().String()]++
+		// Python's lease process outlives a killed worker, and reports its tasks as failed instead of letting their leases expire.
+		if a.GetOutcome() == carillonv1.Outcome_OUTCOME_FAILED && a.GetError() != "the task's process was killed (lease_lost)" {
 			d.t.Errorf("a fault failed an attempt of %s: %v", id, a)
 		}
 	}

@@ -246,7 +246,7 @@ export class Execution {
     return this.#durable((journal) => journal.run(name, fn));
   }
 
-  /** Suspends the handler until a time, or for so many milliseconds from the first attempt that gets here. */
+  /** Suspends the handler until a time, or for a number of milliseconds from the first attempt that gets here. */
   sleep(name: string, until: Date | number): Promise<void> {
     return this.#durable((journal) => journal.sleep(name, until));
   }

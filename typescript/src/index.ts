@@ -6,7 +6,7 @@ export { ChildFailed, Suspended, type Child, type ChildOutcome, type SignalWaitO
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 export type { StepItem } from "./execution.js";
-export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobHandle, type JobOptions, type KindOptions } from "./kind.js";
+export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobOptions, type KindOptions } from "./kind.js";
 export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";
 export { handlerHeader, route, type Route } from "./route.js";

@@ -9,7 +9,6 @@ import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
-import type { SignalJobResponse } from "./gen/carillon/v1/journal_service_pb.js";
 import { findIgnored } from "./ignored.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
 import { errorText } from "./outcome.js";
@@ -60,12 +59,6 @@ export interface Enqueued<Result> {
   receipt: CreateJobResponse;
   /** Waits for the result, as {@link Kind.result} does. */
   result(options?: Pick<WaitOptions, "signal">): Promise<Result>;
-}
-
-/** What {@link Kind.enqueue} returns. */
-export interface JobHandle<Result> extends Enqueued<Result> {
-  /** Sends the job a signal, as `Carillon.signalJob` does. */
-  signal(name: string, payload?: unknown, options?: Pick<WaitOptions, "signal">): Promise<SignalJobResponse>;
 }
 
 /** Thrown instead of a result if the job ended without success. */
@@ -149,17 +142,12 @@ export class Kind<Args = void, Result = void> {
   }
 
   /** Creates a job. It runs at once unless the options have a `schedule`. */
-  async enqueue(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<JobHandle<Result>> {
+  async enqueue(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Enqueued<Result>> {
     const { idempotencyKey, createBefore, signal, ...fields } = options;
     const request = { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
     const receipt = await carillon.jobs.createJob(request, { signal });
     const { id, tenant } = receipt;
-    return {
-      id,
-      receipt,
-      result: (wait) => this.result(carillon, id, { ...wait, tenant }),
-      signal: (name, payload, call) => carillon.signalJob(id, name, payload, { ...call, tenant }),
-    };
+    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant }) };
   }
 
   /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed}, `ResultTruncated` or `ResultUnavailable`. */

@@ -71,9 +71,9 @@ test("a month-long job with a signal and a child runs on the virtual clock", asy
   t.after(server.work({ queues: ["default"] }, runTrial));
   t.after(server.work({ queues: ["mail"] }, route(sendMail.handle(({ to }) => `sent to ${to}`))));
   const [early, late, never] = [await trial.enqueue(client, { to: "ada" }), await trial.enqueue(client, { to: "bob" }), await trial.enqueue(client, { to: "" })];
-  await early.signal("confirmed");
-  await early.signal("confirmed");
-  await assert.rejects(early.signal("confirmed", false), { code: Code.AlreadyExists });
+  await client.signalJob(early.id, "confirmed");
+  await client.signalJob(early.id, "confirmed");
+  await assert.rejects(client.signalJob(early.id, "confirmed", false), { code: Code.AlreadyExists });
   await server.advance(day / 2);
   await client.signalExecution((await executionOf(late.id)).id, "confirmed", true);
   await server.advance(day);
@@ -95,7 +95,7 @@ for (const mode of ["worker", "process", "thread"] as const) {
     const job = await launch(t, handler(), branches, { concurrency: 1, middleware: [observe] });
     await server.advance(day);
     assert.deepEqual((await job.execution()).suspension?.signals, ["go"]);
-    await job.signal("go", { n: 0 });
+    await client.signalJob(job.id, "go", { n: 0 });
     await server.advance(0);
     assert.deepEqual([await resultNow(job), [...seen], job.warnings], [[1, "hello", { n: 0 }], ["suspended", "done"], []]);
 
@@ -175,7 +175,7 @@ test("parallel branches get as far as they can before the attempt suspends", asy
   assert.deepEqual(ran, ["draft", "send"]);
   await server.advance(1000);
   assert.deepEqual(ran, ["draft", "send", "remind"]);
-  await job.signal("no", null);
+  await client.signalJob(job.id, "no", null);
   await server.advance(0);
   assert.deepEqual(await resultNow(job), { name: "no", payload: null });
 });
@@ -272,7 +272,7 @@ test("a stopping worker records the function that has run, and starts no other",
 test("a worker with the web client runs durable steps", async (t) => {
   const job = await launchWith(t, web.connect(`http://${server.address}`), async (e) => [await e.run("a", () => e.attempt), await e.wait("go")]);
   await eventually(async () => (await executionOf(job.id)).suspension !== undefined, () => "the job waits");
-  await job.signal("go");
+  await client.signalJob(job.id, "go");
   assert.deepEqual(await job.result(), [1, true]);
 });
 

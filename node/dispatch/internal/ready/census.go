@@ -75,7 +75,7 @@ func (c *Count) Read(rows fsm.Reader) {
 // EndCount counts the step's keys, and reports whether the census needs another step.
 func (ix *Index) EndCount(sh *Shard, c *Count) (more bool, err error) {
 	sh.census.counted += len(c.keys)
-	err = sh.addReadyKeys(sh.census.endStep(c.keys, c.end, sh.claims))
+	err = sh.addReadyKeys(sh.census.endStep(c.keys, c.end, sh))
 	if more = c.more && sh.census.counted < max(minShardDepth, depthLimit/max(1, len(ix.shards))); !more {
 		sh.census, sh.undercounted = nil, c.more
 	}
@@ -83,11 +83,11 @@ func (ix *Index) EndCount(sh *Shard, c *Count) (more bool, err error) {
 }
 
 // endStep moves the census to end, and returns the keys that the step read, corrected for the changes meanwhile. The picks of the
-// round in flight are included even if their rows are gone, because its result will subtract them.
-func (c *census) endStep(keys [][]byte, end []byte, inFlight []*Claim) [][]byte {
-	for _, claim := range inFlight {
+// round in flight are included even if their rows are gone, because its result will subtract them. Due jobs were counted by Admit.
+func (c *census) endStep(keys [][]byte, end []byte, sh *Shard) [][]byte {
+	for _, claim := range sh.claims {
 		for i := range claim.picks {
-			if t := &claim.picks[i]; t.timer == nil {
+			if t := &claim.picks[i]; t.timer == nil && !sh.timers.HasDue(t.Key) {
 				c.defers(t.Key, true)
 			}
 		}

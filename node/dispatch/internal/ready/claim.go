@@ -89,6 +89,10 @@ func (c *Claim) end() {
 	sh := c.picks[0].level.sq.shard
 	at := slices.Index(sh.claims, c)
 	sh.claims = slices.Delete(sh.claims, at, at+1)
+	// All picks are uncounted before a limit is rechecked, because the leased ones already count as running.
+	for i := range c.picks {
+		c.picks[i].count(-1)
+	}
 }
 
 // eachPick calls fn for every key of lvl in a claim that has no result yet.
@@ -172,12 +176,11 @@ func (ix *Index) Claimed(c *Claim, leases []*storagev1.Execution) {
 		t := &c.picks[i]
 		t.level.inflight--
 		switch isLeased := all || leased[string(t.Key)]; {
-		case t.isRemoved() && isLeased:
-			t.count(-1)
 		case t.isRemoved():
-			ix.unpick(t)
+			if !isLeased {
+				ix.unpick(t)
+			}
 		case isLeased:
-			t.count(-1)
 			if !t.level.sq.shard.census.defers(t.Key, false) {
 				t.level.count(t.tenant, t.fairnessKey, -1)
 			}
@@ -191,13 +194,12 @@ func (ix *Index) Claimed(c *Claim, leases []*storagev1.Execution) {
 	}
 }
 
-// unpick uncounts an execution that was picked but not leased, so that work throttled because of it can continue.
+// unpick rechecks the work that was throttled because of an execution that was picked but not leased.
 func (ix *Index) unpick(t *pick) {
 	sh := t.level.sq.shard
 	if !t.counted {
 		return
 	}
-	t.count(-1)
 	sh.throttled.changed = true
 	ix.cfg.WakePlanner()
 	if sq := t.level.sq; sq.limitsKeys() {

@@ -67,7 +67,7 @@ func (ix *Index) invalidateFrom(lvl *Level, e entry) {
 	lvl.noteSkipped(e)
 	f := lvl.flows[string(e.flow())]
 	if f == nil {
-		if lvl.mayContain(e.tenant, e.flow()) || lvl.tenantPaused(e.tenant) {
+		if lvl.mayContain(e.tenant, e.flow()) || lvl.skipIfPaused(e.tenant) {
 			return
 		}
 		f = ix.newFlow(lvl, e.tenant, string(e.flow()))

@@ -33,6 +33,8 @@ type Level struct {
 	offers  fair.Heap[*tenantFlows]
 	// unloaded is the range of tenants that may have rows but are not in memory.
 	unloaded unloaded
+	// hasPausedRows means that rows of a paused tenant have been skipped since the last reset.
+	hasPausedRows bool
 	// low counts the flows and tenants that need a load.
 	low int
 	// queued means that the level is waiting for the loader, and loading that it is being read. resets counts the calls
@@ -180,7 +182,7 @@ func flowLen(ref *fsm.ReadyRef) int {
 // insert adds a key to memory, or leaves it for a later load to find. Inserting a
 // key that is already present does nothing.
 func (ix *Index) insert(lvl *Level, e entry) {
-	if lvl.tenantPaused(e.tenant) {
+	if lvl.skipIfPaused(e.tenant) {
 		return
 	}
 	f := lvl.flows[string(e.flow())]
@@ -213,9 +215,11 @@ func (ix *Index) insert(lvl *Level, e entry) {
 	ix.updateFlow(lvl, f)
 }
 
-// tenantPaused reports whether the tenant is paused.
-func (lvl *Level) tenantPaused(tenant string) bool {
-	return lvl.sq.shard.settings.pausedTenants[tenant]
+// skipIfPaused reports whether the tenant is paused. If so, the caller must skip its rows, and the level is kept until they are resumed.
+func (lvl *Level) skipIfPaused(tenant string) bool {
+	isPaused := lvl.sq.shard.settings.pausedTenants[tenant]
+	lvl.hasPausedRows = lvl.hasPausedRows || isPaused
+	return isPaused
 }
 
 // noteSkipped buffers a key that is not kept in memory, because a load in progress may already have passed it.
@@ -256,7 +260,7 @@ func (ix *Index) memoryFreed() {
 // dropIfEmpty deletes the level if nothing is left of it, and its shardQueue if that was the last level.
 func (ix *Index) dropIfEmpty(lvl *Level) {
 	sq := lvl.sq
-	if lvl.unloaded.some || len(lvl.tenants) > 0 || lvl.inflight > 0 || lvl.loading || lvl.queued || len(sq.shard.settings.pausedTenants) > 0 {
+	if lvl.unloaded.some || len(lvl.tenants) > 0 || lvl.inflight > 0 || lvl.loading || lvl.queued || lvl.hasPausedRows {
 		return
 	}
 	if sq.levels[lvl.rank] != lvl || sq.shard.dropped {
@@ -280,6 +284,7 @@ func (ix *Index) resetLevel(lvl *Level) {
 		lvl.unloaded.add(lvl.prefix, lvl.loading)
 	}
 	lvl.resets++
+	lvl.hasPausedRows = false
 	ix.setMask(lvl.sq, lvl.sq.has&^(1<<lvl.rank))
 	ix.scheduleLoad(lvl)
 }

@@ -368,7 +368,7 @@ func whereIs(sh *Shard, key []byte) string {
 	e := entryOf(&ref)
 	s := b.flows[string(e.flow())]
 	switch {
-	case b.tenantPaused(ref.Tenant):
+	case b.hasPausedRows && sh.settings.pausedTenants[ref.Tenant]:
 		return "paused"
 	case s == nil && b.mayContain(ref.Tenant, e.flow()):
 		return "unseen"

@@ -183,7 +183,7 @@ func (s *Scan) decode(key []byte) (fsm.ReadyRef, bool) {
 func (s *Scan) tenantIsUnloaded(name string, prefix []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.level.tenants[name] == nil && !s.level.tenantPaused(name) && s.level.unloaded.mayContain(prefix)
+	return s.level.tenants[name] == nil && !s.level.skipIfPaused(name) && s.level.unloaded.mayContain(prefix)
 }
 
 // findFlows reads the first keys of each of a tenant's unloaded flows. It skips over the rest of a short flow and seeks

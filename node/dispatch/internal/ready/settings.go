@@ -89,9 +89,6 @@ func (ix *Index) SetSettings(sh *Shard, loaded Settings) {
 		ix.shares, ix.weights = loaded.shares, loaded.weights
 		for _, q := range ix.queues {
 			ix.weigh(q)
-			if hadLimits || sh.permits.HasLimits() {
-				ix.recheckLimits(sh)
-			}
 		}
 	}
 	tenants := !maps.Equal(before.pausedTenants, loaded.pausedTenants)

@@ -92,6 +92,9 @@ func (ix *Index) find(readyKey []byte) *Timer {
 	return t
 }
 
+// HasDue reports whether a due timer has the ready key.
+func (ix *Index) HasDue(readyKey []byte) bool { return ix.find(readyKey) != nil }
+
 // Pick marks and returns the due timer that has t's ready key, which is t unless that has been replaced. It returns nil if there is none.
 func (ix *Index) Pick(t *Timer) *Timer {
 	if t.IsRemoved() {

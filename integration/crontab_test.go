@@ -161,7 +161,6 @@ func (w *programWorker) stopsCleanly() {
 func TestReadmeCron(t *testing.T) {
 	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	r.writes(filepath.Join(r.dir, "crontab"), "* * * * * * * echo tick >&2\n")
 	cron := r.leaves(r.dir, "unset CARILLON_ADDR\n"+fences(t, "../README.md", "Replace cron", 1)[0].text)
 	cron.prints("console=http://"+r.addr+"/console/", "line=tick")
 	r.outputs("curl -sf localhost:7070/console/jobs", "local:echo-")

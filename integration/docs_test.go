@@ -190,9 +190,8 @@ func alike(output string) string {
 func TestReadmeQuickStart(t *testing.T) {
 	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
-	shown := fences(t, "../README.md", "Quick start", 3) // CI runs the make targets of the first block.
-	node := r.serves(shown[1].text)
-	worker := r.leaves(r.dir, shown[2].text)
+	node := r.serves("./carillon serve") // python/tests/test_readme.py runs the examples that need Python.
+	worker := r.leaves(r.dir, fences(t, "../README.md", "Run any program", 1)[0].text)
 	worker.prints("received: hello Ada")
 	worker.ctrlC()
 	node.ctrlC()

@@ -29,22 +29,42 @@ func testLogger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
+const limitsIntroduction = "# Limits\n\n" +
+	"Unless a table says otherwise, a request beyond a limit fails with `invalid_argument`, and the [error](api.md) names the field.\n" +
+	"A single figure is a maximum. Text is UTF-8 without NUL. Times and delays are rounded up to the millisecond.\n\n" +
+	"The [command line](cli.md#input-limits), [console](../guides/console.md#limits), [outbox](../guides/transactions.md#limits),\n" +
+	"[backups](../operations/backup.md#limits) and [regions](../operations/regions.md#limits) have further limits.\n\n" +
+	"This page is generated from `rpc/internal/limits` by `go test ./rpc -run Limits -update`.\n"
+
+// writeLimits writes a section as a Markdown table, without the columns that none of its limits uses.
+func writeLimits(doc *strings.Builder, section limits.Section) {
+	hasDefault := slices.ContainsFunc(section.Limits, func(l limits.Limit) bool { return l.Default != "" })
+	hasBeyond := slices.ContainsFunc(section.Limits, func(l limits.Limit) bool { return l.Beyond != "" })
+	row := func(fields, accepted, unset, beyond string) {
+		cells := []string{fields, accepted}
+		if hasDefault {
+			cells = append(cells, unset)
+		}
+		if hasBeyond {
+			cells = append(cells, beyond)
+		}
+		fmt.Fprintf(doc, "| %s |\n", strings.Join(cells, " | "))
+	}
+	fmt.Fprintf(doc, "\n## %s\n\n", section.Title)
+	row("Applies to", "Limit", "Default", "When exceeded")
+	row("---", "---", "---", "---")
+	for _, l := range section.Limits {
+		row(l.Fields, l.Range, l.Default, l.Beyond)
+	}
+}
+
 // docs/reference/limits.md is printed from the table.
 func TestLimitsAreDocumented(t *testing.T) {
 	const path = "../docs/reference/limits.md"
 	var doc strings.Builder
-	doc.WriteString("# Limits\n\nThis page lists every limit of the API, the default for an unset field, and what happens when a " +
-		"request exceeds the limit.\nErrors name the offending field; see the [API reference](api.md).\n" +
-		"The web console has [further limits](../guides/console.md#limits), and so do [the outbox](../guides/transactions.md#limits),\n" +
-		"[backups](../operations/backup.md#limits) and [regions](../operations/regions.md#limits).\n\n" +
-		"The table is generated from `rpc/internal/limits`. To update it, run `go test ./rpc -run Limits -update`.\n\n" +
-		"| Limit | Applies to | Accepted | Default | When exceeded |\n| --- | --- | --- | --- | --- |\n")
-	for _, l := range limits.Table {
-		unset := l.Default
-		if unset == "" {
-			unset = "–"
-		}
-		fmt.Fprintf(&doc, "| %s | %s | %s | %s | %s |\n", l.Name, l.Fields, l.Range, unset, l.Beyond)
+	doc.WriteString(limitsIntroduction)
+	for _, section := range limits.Table {
+		writeLimits(&doc, section)
 	}
 	if *update {
 		if err := os.WriteFile(path, []byte(doc.String()), 0o644); err != nil {
@@ -52,7 +72,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 		}
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != doc.String() {
-		t.Errorf("docs/reference/limits.md is not what limitTable says (%v): go test ./rpc -run Limits -update", err)
+		t.Errorf("docs/reference/limits.md is not what limits.Table says (%v): go test ./rpc -run Limits -update", err)
 	}
 }
 
@@ -492,6 +512,10 @@ func limitEdges() map[string][]edge {
 		// Tested with the calls that they apply to, in package fsm and in package roster.
 		"journal": nil, "journal_names": nil, // journal_test.go, and durable_limits_test.go in package fsm
 		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "explained_runs": nil, "view_pages": nil, "dead_groups": nil,
+		// Tested in drain_test.go and executions_test.go.
+		"shed_after": nil, "payload_page": nil,
+		// Enforced by packages query and undelete, and not by the validation of a request.
+		"explained_journals": nil, "undeleted_journal": nil,
 		// Tested in queue_demand_test.go.
 		"queue_demand": nil,
 		// Tested in activity_throughput_test.go and package throughput.
@@ -551,7 +575,11 @@ func limitEdges() map[string][]edge {
 // Each limit holds at its edge: accepted up to it, refused beyond it with the field named.
 func TestLimitsHoldAtTheirEdges(t *testing.T) {
 	edges := limitEdges()
-	for _, l := range limits.Table {
+	var all []limits.Limit
+	for _, section := range limits.Table {
+		all = append(all, section.Limits...)
+	}
+	for _, l := range all {
 		list, ok := edges[l.Name]
 		if !ok {
 			t.Errorf("limit %s has no test", l.Name)

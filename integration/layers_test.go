@@ -52,7 +52,7 @@ var dependencyOwners = map[string]string{
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
 	"github.com/{minio/minio-go,aws}/...":     "internal/{objstore,testminio}",
 	"filippo.io/age/...":                      "internal/archive integration/compat",
-	"github.com/jackc/...":                    "internal/dburl client/sqljobs/pgxjobs examples/go",
+	"github.com/jackc/...":                    "internal/dburl client/sqljobs/pgxjobs examples/go bench/peers",
 	"github.com/go-sql-driver/...":            "internal/dburl",
 	"modernc.org/...":                         "internal/dburl",
 	"github.com/emersion/...":                 "notify",

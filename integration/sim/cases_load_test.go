@@ -22,7 +22,7 @@ import (
 // W6: one tenant floods the most urgent priority. Before and after all dispatchers are thrown away the others have their shares.
 func TestCaseW6SharesBesideAFlood(t *testing.T) {
 	testtier.Slow(t)
-	play(t, 2, func(s *script) {
+	play(t, testtier.Size(1, 2), func(s *script) {
 		s.withUsualDispatchers()
 		const looked = 2000
 		weights := dispatch.DefaultShares().Weights
@@ -105,7 +105,7 @@ func TestCaseW7BytesAsTheyAre(t *testing.T) {
 // W8: 10,001 dead letters outlast housekeeping and a crash of all nodes between two pages, and are listed once each.
 func TestCaseW8ManyDeadLetters(t *testing.T) {
 	testtier.Slow(t)
-	play(t, 2, func(s *script) {
+	play(t, testtier.Size(1, 2), func(s *script) {
 		const n = 10_001
 		s.createMany(n, func(_ int, item *storagev1.CreateJob) { item.Template.Retry.MaxAttempts = 1 })
 		s.gang(200, storagev1.Outcome_OUTCOME_FAILED)

@@ -213,7 +213,7 @@ func TestCaseW12TokenOfTheLeaderBefore(t *testing.T) {
 
 // W13: all nodes are down for ten minutes while the worker goes on.
 func TestCaseW13OutageEndsNoLease(t *testing.T) {
-	play(t, 6, func(s *script) {
+	play(t, testtier.Size(2, 6), func(s *script) {
 		s.create("j", s.due(), func(item *storagev1.CreateJob) { item.Template.LeaseMs = 10_000 })
 		e := s.lease("a")
 		s.outage(600 * second)
@@ -281,7 +281,7 @@ func TestCaseR4LongOutage(t *testing.T) {
 		{storagev1.CatchUp_CATCH_UP_NONE, 0, 0}, {storagev1.CatchUp_CATCH_UP_LATEST, 1, 1}, {storagev1.CatchUp_CATCH_UP_ALL, 137, 144},
 	} {
 		t.Run(test.catchUp.String(), func(t *testing.T) {
-			play(t, 2, func(s *script) {
+			play(t, testtier.Size(1, 2), func(s *script) {
 				j := s.create("j", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 10_000}}, func(item *storagev1.CreateJob) {
 					longLease(item)
 					item.CatchUp, item.CatchUpWindowMs, item.CatchUpPerMinute = test.catchUp, 1_440_000, 600
@@ -383,7 +383,7 @@ func TestCaseR6StoppedAtWork(t *testing.T) {
 
 // A rate is kept, and all of it used, while more is due in every shard than may start, and dispatchers are thrown away.
 func TestCaseRateIsKeptAndUsed(t *testing.T) {
-	play(t, 5, func(s *script) {
+	play(t, testtier.Size(2, 5), func(s *script) {
 		const perSecond, each = 100, 150
 		s.crew.putLimits(ofQueue, &storagev1.Limits{Rate: &storagev1.Rate{Starts: perSecond, PerMs: 1000}}, false, nil)
 		s.until("all shards have the limit", func() bool { return s.crew.pausing == 0 })

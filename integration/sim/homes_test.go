@@ -16,7 +16,7 @@ const wideSteps = 3
 
 func TestNineNodesUnderFaults(t *testing.T) {
 	testtier.Slow(t)
-	for seed := uint64(1); seed <= 4; seed++ {
+	for seed := uint64(1); seed <= testtier.Size[uint64](2, 4); seed++ {
 		cfg := configOf(seed)
 		cfg.isWide, cfg.Steps = true, wideSteps*cfg.Steps
 		if r, err := Run(cfg); err != nil || r.Count(Completed) == 0 {

@@ -88,7 +88,7 @@ func (r report) explain(print output.Notices, before, after layout) error {
 	}
 	steps = append(steps, "Start every new node: "+start,
 		"Check the cluster: export "+connection.ConfigVariable+"="+output.ShellWords(contexts)+"; carillon cluster status",
-		"Move "+output.Escape(r.RecoveryKit)+" to offline storage. The archive cannot be read without it.")
+		"Move "+output.Escape(r.RecoveryKit)+" to offline storage. You need it to renew certificates, add nodes or read an archive.")
 	text := "\nNext steps:\n"
 	for i, step := range steps {
 		text += fmt.Sprintf("  %d. %s\n", i+1, step)

@@ -156,6 +156,13 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 bench: build ## Run the one-node benchmarks and print their figures (about an hour)
 	./carillon bench all
 
+.PHONY: bench-peers check-peers
+bench-peers: build ## Compare Carillon with River and NATS (needs Linux, initdb and postgres; PEERS_FLAGS=-h lists the options)
+	cd bench/peers && $(GO) run . -binary ../../carillon $(PEERS_FLAGS)
+
+check-peers: ## Lint and test that comparison, which is a module of its own
+	staticcheck=$$($(TOOL) -n staticcheck) && cd bench/peers && $(FAST_GO) vet . && "$$staticcheck" . && $(GO_TEST) .
+
 SCALE_DIR ?= carillon-scale
 scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (45 GB in SCALE_DIR; run it again to resume)
 	./carillon bench scale --dir '$(SCALE_DIR)'

@@ -65,6 +65,16 @@ func newApp(name string, dial connection.Dialer) *cli.App {
 			# In another terminal, create a job and run it with a worker.
 			carillon jobs create --in 5s --payload hello
 			carillon work --queue default -- cat`,
+		Sections: []cmd.Section{
+			{Heading: "get started:", Names: "serve jobs work demo"},
+			{Heading: "schedule and deliver jobs:", Names: "apply schedule cron convert relay outbox"},
+			{Heading: "monitor and troubleshoot:", Names: "executions dead-letters workers throughput events notify"},
+			{Heading: "limit and pause:", Names: "queues tenants pause"},
+			{Heading: "operate a cluster:", Names: "cluster backup region reconcile"},
+			{Heading: "secure a cluster:", Names: "auth tokens bindings certs encryption audit"},
+			{Heading: "test and measure:", Names: "clock bench"},
+			{Heading: "set up the command line:", Names: "contexts completion version"},
+		},
 		Subcommands: []*cmd.Command{
 			serve.Command(),
 			crontab.Command(dial),

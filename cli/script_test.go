@@ -42,6 +42,7 @@ func TestMain(m *testing.M) {
 		os.Unsetenv(flags.Variable(f.Name))
 	}
 	os.Setenv(connection.ConfigVariable, os.DevNull)
+	os.Unsetenv("COLUMNS")
 	goleak.VerifyTestMain(m)
 }
 

@@ -8,6 +8,8 @@ import (
 )
 
 var (
+	// continuation matches the line break within a wrapped entry, whose further lines are indented more than its first.
+	continuation = regexp.MustCompile(`\n {4,}`)
 	// helpEntry matches an entry of a list in a help page: its names and, after two spaces or more, its description.
 	helpEntry = regexp.MustCompile(`^   (\S.*?)(?:  +(.*))?$`)
 	// flagName matches one spelling of a flag and the placeholder of its value, as in "--output FORMAT, -o FORMAT".
@@ -38,7 +40,7 @@ func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]
 	name := strings.Join(append([]string{"carillon"}, command...), " ")
 	items := []string{name}
 	section := ""
-	for _, line := range lines(page) {
+	for _, line := range lines(continuation.ReplaceAll(page, []byte("  "))) {
 		if !strings.HasPrefix(line, " ") {
 			section = line
 		}
@@ -46,7 +48,7 @@ func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]
 		switch {
 		case entry == nil:
 		case strings.HasSuffix(section, "OPTIONS:"):
-			items = append(items, flagItems(name, entry[1], entry[2])...)
+			items = append(items, flagItems(name, entry[1], strings.Join(strings.Fields(entry[2]), " "))...)
 		case section == "COMMANDS:" && entry[1] == "help, h":
 			items = append(items, name+" help", name+" h")
 		case section == "COMMANDS:":
@@ -66,7 +68,8 @@ func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]
 // be repeated or set in the environment.
 func flagItems(command, names, description string) []string {
 	var items []string
-	names, _, repeatable := strings.Cut(names, " [ ")
+	names, _, repeatable := strings.Cut(names, " [ ") // the parser's own layout, which earlier releases use
+	repeatable = repeatable || strings.Contains(description, "(repeatable)")
 	for _, match := range flagName.FindAllStringSubmatch(names, -1) {
 		flag := command + " " + match[1]
 		if match[2] != "" {

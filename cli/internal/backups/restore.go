@@ -49,6 +49,7 @@ func restoreCommand() *cmd.Command {
 
 			# Restore an encrypted backup from S3 into 64 shards.
 			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key --data /var/lib/carillon --shards 64`,
+		Sections: []cmd.Section{{Heading: cmd.Common, Names: "from data at encryption-key-file"}},
 		Flags: slices.Concat([]flags.Flag{
 			fromFlag, historyFlag, backupKeyFlag, atFlag,
 			flags.String("data", "New or empty data `DIRECTORY`"),

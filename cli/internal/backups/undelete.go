@@ -34,6 +34,7 @@ func undeleteCommand() *cmd.Command {
 
 			# Bring back a whole tenant from a full backup.
 			carillon backup undelete --from /backups/2026-01-31 --tenant acme --yes`,
+		Sections: []cmd.Section{{Heading: cmd.Common, Names: "from at prefix queue label all dry-run"}},
 		Flags: append(backupSourceFlags(), atFlag,
 			flags.String("queue", "Select the jobs in this `QUEUE`"),
 			flags.Labels("Select by this label of the job: `KEY=VALUE`, or KEY for any value; repeatable"),

@@ -36,6 +36,11 @@ func Command() *cmd.Command {
 		Description: benchDescription(),
 		Examples: `# Measure lateness with 1,000 jobs due per second.
 			carillon bench lateness --rate 1000 --for 30s`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "n rate for target"},
+			{Heading: "servers:", Names: "nodes shards secure encrypt dir"},
+			{Heading: "workload:", Names: "keys interval cron go-worker skew outage queue-concurrency hashed-ids"},
+		},
 		Flags: append([]flags.Flag{
 			flags.Int("nodes", "`NUMBER` of nodes to start").Default(1),
 			flags.Int("shards", "`NUMBER` of shards for the servers that the benchmark starts").DefaultText("the server's default; for scale, enough for --n"),
@@ -117,7 +122,7 @@ func runBench(c *cli.Context) error {
 // targetFlags returns the flags for the credentials of --target. There is no --addr, so that neither CARILLON_ADDR nor the current
 // context can direct a benchmark at a server that is in use.
 func targetFlags() []flags.Flag {
-	return slices.DeleteFunc(connection.Flags(""), func(f flags.Flag) bool { return f.Name == "addr" })
+	return slices.DeleteFunc(connection.Flags(flags.ConnectionHeading), func(f flags.Flag) bool { return f.Name == "addr" })
 }
 
 // setTargetCredentials gives config the credentials that another command would use with --addr in place of --target.

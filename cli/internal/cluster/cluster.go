@@ -25,6 +25,12 @@ func Command() *cmd.Command {
 		Name: "cluster", Usage: "Inspect and operate the cluster, or run one locally",
 		Examples: `# Check the health of the cluster.
 			carillon cluster status`,
+		Sections: []cmd.Section{
+			{Heading: "set up and inspect:", Names: "status init local"},
+			{Heading: "maintain nodes:", Names: "drain undrain remove-node replace-store"},
+			{Heading: "manage shards:", Names: "transfer split auto-split"},
+			{Heading: "find and repair damage:", Names: "verify repair rescue"},
+		},
 		Subcommands: append([]*cmd.Command{
 			{
 				Name: "status", Usage: "Show the cluster's nodes, backlog and alarms",

@@ -31,6 +31,7 @@ func Command() *cmd.Command {
 			carillon cluster init --dir prod --node n4=10.0.0.4:7070,zone=a
 			# After losing every disk, write everything again from prod/recovery-kit.
 			carillon cluster init --dir prod --new-cluster-secret`,
+		Sections: []cmd.Section{{Heading: cmd.Common, Names: "node dir host"}},
 		Flags: []flags.Flag{
 			flags.String("dir", "`DIRECTORY` to write to").Required(),
 			flags.Strings("node", "Add or change a `NODE`, as NAME=HOST:PORT[,zone=ZONE]; repeatable"),

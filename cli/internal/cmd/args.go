@@ -57,6 +57,9 @@ func Arrange(app *cli.App, args []string) []string {
 				continue
 			}
 			command := find(commands, arg)
+			if command == nil && len(commands) > 0 && len(positional) == 0 && arg != "h" && areKnown(flags, options) {
+				return append(out, arg) // so that the parser reports the unknown command, and not one of its flags
+			}
 			if command == nil || len(positional) > 0 {
 				positional = append(positional, arg)
 				continue
@@ -117,6 +120,15 @@ func find(commands []*cli.Command, name string) *cli.Command {
 		}
 	}
 	return nil
+}
+
+// areKnown reports whether options has only requests for help, and flags of the list with their values.
+func areKnown(flags []cli.Flag, options []string) bool {
+	return !slices.ContainsFunc(options, func(option string) bool {
+		name, _, _ := strings.Cut(strings.TrimLeft(option, "-"), "=")
+		return strings.HasPrefix(option, "-") && name != "help" && name != "h" &&
+			!slices.ContainsFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+	})
 }
 
 // takesValue reports whether the value of the flag in arg is the next argument.

@@ -24,13 +24,15 @@ import (
 // defaultTimeout is the default of --timeout. It is short because the commands are mostly used interactively.
 const defaultTimeout = 10 * time.Second
 
+// remoteHeading is the heading of CommonFlags in the help.
+const remoteHeading = "connection and output:"
+
 var timeoutFlag = flags.Duration("timeout", "Timeout for the command, as a `DURATION` that includes retries")
 
 // CommonFlags returns the flags of every command that calls a server, with the given form of --timeout.
 func CommonFlags(timeout flags.Flag) []flags.Flag {
-	const common = "common:"
 	tenant := flags.String("tenant", "`TENANT` to operate on").Default(connection.DefaultTenant).FromEnv()
-	return append(connection.Flags(common), tenant.In(common), timeout.In(common), flags.Output.In(common))
+	return append(connection.Flags(remoteHeading), tenant.In(remoteHeading), timeout.In(remoteHeading), flags.Output.In(remoteHeading))
 }
 
 // Call holds what a Remote action receives: the parsed flags, a client, a printer and the tenant. It is valid until the action returns.

@@ -2,8 +2,8 @@
 // runs. Each command line needs its own NewApp.
 //
 // A [Command] holds every fact about one command: its help, examples, flags, timeout and [Action]. To add one, list it among the
-// Subcommands of its group and in docs/reference/cli.md; package audit is a short model. Print text that comes from a server or a
-// file only through package output.
+// Subcommands and any Sections of its group, and in docs/reference/cli.md; package audit is a short model. Print text that comes from
+// a server or a file only through package output.
 package cmd
 
 import (
@@ -33,6 +33,8 @@ type Command struct {
 	Examples    string
 	Flags       []flags.Flag
 	Subcommands []*Command
+	// Sections group a long list of Subcommands or Flags by task in the help, with the most common first.
+	Sections []Section
 	// Before, if set, runs ahead of the Action and of any request.
 	Before func(*cli.Context)
 	Action Action
@@ -155,11 +157,28 @@ func group(name string) cli.ActionFunc {
 				known = append(known, command.Name)
 			}
 			typed := c.Args().First()
-			return &exit.UsageError{Command: name, Text: fmt.Sprintf("unknown command %q%s", typed, spelling.DidYouMean(typed, known))}
+			hint := spelling.DidYouMeanCommand(typed, known, c.App.Metadata[rootKey].(*Command).paths(""))
+			return &exit.UsageError{Command: name, Text: fmt.Sprintf("unknown command %q%s", typed, hint)}
 		}
 		if c.Command.Name == "" || name == c.App.Name {
 			return cli.ShowAppHelp(c)
 		}
 		return cli.ShowSubcommandHelp(c)
 	}
+}
+
+// paths returns the full names of all commands below d, in the order of the help.
+func (d *Command) paths(prefix string) (paths []string) {
+	var entries []entry
+	below := map[string][]string{}
+	for _, sub := range d.Subcommands {
+		entries, below[sub.Name] = append(entries, entry{name: sub.Name}), sub.paths(prefix+sub.Name+" ")
+	}
+	if len(entries) == 0 {
+		return nil // any Sections name flags
+	}
+	for _, e := range inSections(entries, d.Sections) {
+		paths = append(append(paths, prefix+e.name), below[e.name]...)
+	}
+	return paths
 }

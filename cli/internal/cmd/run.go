@@ -23,7 +23,7 @@ func NewApp(root *Command, version string, dial connection.Dialer) *cli.App {
 	return &cli.App{
 		Name: root.Name, Usage: root.Usage, Version: version, Description: built.Description,
 		Commands: built.Subcommands, Action: built.Action, OnUsageError: onUsageError,
-		EnableBashCompletion: true, DisableSliceFlagSeparator: true,
+		EnableBashCompletion: true, DisableSliceFlagSeparator: true, Metadata: map[string]any{rootKey: root},
 		ExitErrHandler: func(*cli.Context, error) {}, // Run prints errors and chooses the exit code
 	}
 }
@@ -33,6 +33,7 @@ func Run(ctx context.Context, app *cli.App, args []string, stdin io.Reader, stdo
 	args = Arrange(app, args)
 	app.Setup() // first, because it would replace a nil stream with the process's own
 	app.Reader, app.Writer, app.ErrWriter = stdin, stdout, stderr
+	prepareHelp(app, args, helpWidth(stdout))
 	err := app.RunContext(ctx, args)
 	if err == nil {
 		return exit.OK

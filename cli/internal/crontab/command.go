@@ -33,7 +33,7 @@ import (
 
 // Command declares the cron command.
 func Command(dial connection.Dialer) *cmd.Command {
-	const remote = "connection:"
+	const remote = flags.ConnectionHeading
 	return &cmd.Command{
 		Name: "cron", ArgsUsage: "FILE", Usage: "Run a crontab, with history and the web console",
 		Description: "Runs the commands in FILE by cron's rules, on an embedded server or, with --addr, on a cluster. The file is read\n" +
@@ -47,6 +47,11 @@ func Command(dial connection.Dialer) *cmd.Command {
 			carillon cron --smtp-addr localhost:25 /etc/crontab
 			# Run this on several hosts. Each line then runs on one of them.
 			carillon cron --addr jobs.example.com:7070 --source billing /etc/billing/crontab`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "check zone data listen mail-to"},
+			{Heading: "reading the crontab:", Names: "format dialect source user"},
+			{Heading: "running commands:", Names: "concurrency grace keep-env log-stdout retention"},
+		},
 		Flags: flags.Merge(slices.Concat([]flags.Flag{
 			flags.Bool("check", "Only validate FILE and print how its lines are read; needs no server"),
 			flags.String("source", "`NAME` under which the jobs are stored; hosts with the same name share the work").

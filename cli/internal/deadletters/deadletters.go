@@ -76,6 +76,11 @@ func Command() *cmd.Command {
 					carillon dead-letters requeue --job billing --use-current-definition --repeat-step list
 					# Resume an order whose child "ship" failed, and start that child again.
 					carillon dead-letters requeue --job order-42 --forget ship`,
+				Sections: []cmd.Section{
+					{Heading: cmd.Common, Names: "queue job group all"},
+					{Heading: "more filters:", Names: "reason error-contains before sequence-key"},
+					{Heading: "changing what runs:", Names: "to-queue payload payload-file content-type use-current-definition repeat-step forget"},
+				},
 				Flags: append(selection,
 					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),
 					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").Sets("repeat_steps"),

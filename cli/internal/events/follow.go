@@ -81,6 +81,11 @@ func eventsRelayCommand(dial connection.Dialer) *cmd.Command {
 		Examples: `# Notify a service of dead letters and missed runs.
 			carillon events relay --consumer alerts --all-tenants --type dead,skipped,expired --group-skipped 1h \
 			--url https://ops.example/hooks/carillon --secret-file alerts.secret`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "consumer url secret-file type"},
+			{Heading: "selecting events:", Names: "tenant all-tenants queue job since oldest"},
+			{Heading: "requests:", Names: "batch-size group-skipped timeout allow-private max-redirects max-retry-after"},
+		},
 		Flags: slices.Concat([]flags.Flag{
 			flags.String("consumer", "`NAME` of the consumer that keeps the position"),
 			tenantFlag, eventSinceFlag("Begin at"), oldestFlag("Begin at"),
@@ -90,7 +95,7 @@ func eventsRelayCommand(dial connection.Dialer) *cmd.Command {
 			flags.String("metrics-listen", "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)").DefaultText("disabled").AllowEmpty(),
 			flags.LogLevel,
 			flags.LogFormat,
-		}, eventFilterFlags, worker.RelayFlags(), connection.Flags("connection:")),
+		}, eventFilterFlags, worker.RelayFlags(), connection.Flags(flags.ConnectionHeading)),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			logger, err := flags.NewLogger(c)
 			switch size := c.Int("batch-size"); {

@@ -27,12 +27,16 @@ func NotifyCommand(dial connection.Dialer) *cmd.Command {
 			carillon notify --all-tenants --smtp-addr localhost:25 --mail-to ops@example.com
 			# Check that a command receives notifications.
 			carillon notify --notify-command cat --test`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "mail-to smtp-addr slack-url-file notify-command test"},
+			{Heading: "selecting jobs:", Names: "tenant all-tenants queue job since"},
+		},
 		Flags: slices.Concat([]flags.Flag{
 			flags.String("consumer", "`NAME` of the event consumers, to which -email, -slack or -command is appended").Default("notify"),
 			tenantFlag, eventSinceFlag("Begin at"),
 			flags.Bool("test", "Send a test message to each destination and exit"),
 			flags.LogLevel, flags.LogFormat,
-		}, jobFilterFlags, notifier.Flags(), connection.Flags("connection:")),
+		}, jobFilterFlags, notifier.Flags(), connection.Flags(flags.ConnectionHeading)),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			logger, err := flags.NewLogger(c)
 			if err != nil {

@@ -24,6 +24,11 @@ func Command() *cmd.Command {
 		Description: "An execution is one run of a job, including its retries.",
 		Examples: `# List the executions that are running now.
 			carillon executions list --state running`,
+		Sections: []cmd.Section{
+			{Heading: "inspect:", Names: "list get logs failures wait"},
+			{Heading: "retry and cancel:", Names: "retry cancel"},
+			{Heading: "workflows and durable steps:", Names: "steps journal signal"},
+		},
 		Subcommands: []*cmd.Command{
 			{
 				Name: "get", Usage: "Show an execution and its attempts", ArgsUsage: "ID",
@@ -39,6 +44,7 @@ func Command() *cmd.Command {
 					carillon executions list --suspended
 					# List what became a dead letter in the last 12 hours, the latest first.
 					carillon executions list --state dead --since 12h --newest-first`,
+				Sections: []cmd.Section{{Heading: cmd.Common, Names: "job queue state since newest-first limit"}},
 				Flags: []flags.Flag{
 					flags.String("job", "List only executions of the job with this `ID`"),
 					flags.String("queue", "List only executions in this `QUEUE`"),

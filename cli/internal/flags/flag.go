@@ -91,6 +91,9 @@ func (f Flag) Alias(name string) Flag { f.aliases = []string{name}; return f }
 // DefaultText describes the default in the help.
 func (f Flag) DefaultText(text string) Flag { f.defaultText = text; return f }
 
+// ConnectionHeading is the heading of the flags that select a server and credentials. The help lists them last.
+const ConnectionHeading = "connection:"
+
 // In lists the flag under a heading in the help.
 func (f Flag) In(category string) Flag { f.category = category; return f }
 

@@ -36,6 +36,15 @@ func createCommand() *cmd.Command {
 			carillon jobs create --queue ledger --sequence-key account-42 --payload debit
 			# Enqueue a job and wait for its result.
 			carillon jobs create --queue sums --payload-json '{"numbers": [1, 2]}' --wait`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "queue payload payload-json in at every cron zone id"},
+			{Heading: when},
+			{Heading: work},
+			{Heading: failure},
+			{Heading: "deduplication and debouncing:", Names: "idempotency-key unique-key debounce-key debounce-max-wait supersede-retries"},
+			{Heading: "ordering and limits per key:", Names: "sequence-key sequence-on-failure tag-id"},
+			{Heading: "waiting for the result:", Names: "wait wait-timeout raw follow-replacements"},
+		},
 		Flags: slices.Concat([]flags.Flag{
 			flags.String("id", "`ID` of the job (default: generated, or derived from --idempotency-key)"),
 			flags.IdempotencyKey,
@@ -106,6 +115,7 @@ func putCommand() *cmd.Command {
 			"idempotent. If the schedule is unchanged, pending occurrences are kept, and a paused job stays paused.",
 		Examples: `# Ensure that the job exists with exactly this definition.
 			carillon jobs put cleanup --every 15m --queue maintenance`,
+		Sections: []cmd.Section{{Heading: cmd.Common, Names: "queue payload payload-json in at every cron zone"}},
 		Flags: slices.Concat([]flags.Flag{
 			flags.ExpectedVersion,
 			flags.Bool("must-not-exist", "Fail if the job already exists"),

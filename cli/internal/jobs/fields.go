@@ -20,7 +20,7 @@ import (
 )
 
 // The headings of the job flags in the help.
-const when, work, failure = "when:", "work:", "failure:"
+const when, work, failure = "schedule:", "payload and delivery:", "retries and timeouts:"
 
 // jobFields are the flags for the fields that JobSpec and JobPatch share, apart from the schedule. To add a field, add its flag here
 // and its row to jobRows below. That gives it to create, put and update, to --clear, and to the error messages.

@@ -24,6 +24,12 @@ func Command() *cmd.Command {
 		Examples: `# Create an hourly job, then see how it ran.
 			carillon jobs create --id report --every 1h
 			carillon jobs history report`,
+		Sections: []cmd.Section{
+			{Heading: "manage jobs:", Names: "create list get update put delete"},
+			{Heading: "control runs:", Names: "trigger wait pause resume signal backfill cancel-backfill"},
+			{Heading: "inspect runs:", Names: "explain history occurrences upcoming load"},
+			{Heading: "copy jobs in bulk:", Names: "import export"},
+		},
 		Subcommands: withSuggestions([]*cmd.Command{
 			createCommand(),
 			{

@@ -31,6 +31,7 @@ func updateCommand() *cmd.Command {
 			carillon jobs update report --cron '0 3 * * *'
 			# Reset the priority to its default.
 			carillon jobs update report --clear priority`,
+		Sections: []cmd.Section{{Heading: cmd.Common, Names: "queue payload payload-json in at every cron zone clear"}},
 		Flags: slices.Concat([]flags.Flag{
 			flags.ExpectedVersion,
 			flags.Strings("clear", "Reset `FIELD` to its default, such as priority, retry.max-elapsed or labels.KEY; repeatable"),

@@ -31,7 +31,7 @@ func runCommand(dial connection.Dialer) *cmd.Command {
 				Default(sqljobs.DefaultClaimTimeout),
 			flags.String("metrics-listen", "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)").DefaultText("disabled").AllowEmpty(),
 			flags.LogLevel, flags.LogFormat,
-		}, connection.Flags("connection:")...),
+		}, connection.Flags(flags.ConnectionHeading)...),
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error { return run(c, dial) }),
 	}
 }

@@ -30,6 +30,11 @@ func Command() *cmd.Command {
 		Description: "Jobs can use any queue name without creating the queue first. Create a queue only to give it settings.",
 		Examples: `# Limit the mail queue to 100 starts per second.
 			carillon queues create mail --rate 100/s`,
+		Sections: []cmd.Section{
+			{Heading: "inspect:", Names: "list get demand"},
+			{Heading: "change settings:", Names: "create update delete"},
+			{Heading: "pause and drain:", Names: "pause resume drain undrain"},
+		},
 		Subcommands: []*cmd.Command{
 			{
 				Name: "create", Usage: "Create settings for a queue", ArgsUsage: "NAME",
@@ -37,6 +42,13 @@ func Command() *cmd.Command {
 					carillon queues create mail --concurrency 20 --rate 100/s
 					# Keep retrying failed jobs for over an hour.
 					carillon queues create billing --max-attempts 25 --retry-max-delay 5m`,
+				Sections: []cmd.Section{
+					{Heading: cmd.Common, Names: "rate concurrency attempt-timeout max-attempts"},
+					{Heading: "limits per key:", Names: "key-rate key-concurrency exact-key-limits"},
+					{Heading: "priorities and overload:", Names: "weights strict floor shed-after"},
+					{Heading: "retention:", Names: "retention dead-retention"},
+					{Heading: "pausing:", Names: "paused until resume reason by"},
+				},
 				Flags:  slices.Concat(settings.PausedFlags, queueFields),
 				Action: cmd.Remote(createQueue),
 			},
@@ -69,6 +81,12 @@ func Command() *cmd.Command {
 					"existing jobs from their next attempt.",
 				Examples: `# Raise the concurrency limit and remove the rate limit.
 					carillon queues update mail --concurrency 50 --clear rate`,
+				Sections: []cmd.Section{
+					{Heading: cmd.Common, Names: "rate concurrency attempt-timeout max-attempts clear"},
+					{Heading: "limits per key:", Names: "key-rate key-concurrency exact-key-limits"},
+					{Heading: "priorities and overload:", Names: "weights strict floor shed-after"},
+					{Heading: "retention:", Names: "retention dead-retention"},
+				},
 				Flags:  slices.Concat([]flags.Flag{flags.ExpectedVersion, settings.ClearFlag}, queueFields),
 				Action: cmd.Remote(updateQueue),
 			},

@@ -17,7 +17,7 @@ import (
 
 // Flags returns the flags that define a job's schedule.
 func Flags() []flags.Flag {
-	const when = "when:"
+	const when = "schedule:"
 	return []flags.Flag{
 		flags.Time("at", "Run once at this `TIME` (RFC 3339, a local time with --zone, or an offset such as +90m)").In(when).Sets("schedule.at"),
 		flags.String("in", "Run once after this `DURATION`, such as 90s, 1h30m or 7d").Alias("delay").In(when).Sets("schedule.delay"),

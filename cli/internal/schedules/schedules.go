@@ -34,6 +34,7 @@ func Command() *cmd.Command {
 					carillon schedule preview --cron '30 2 * * *' --zone Europe/Berlin --after 2027-03-26T00:00:00Z -n 5
 					# Try another time zone for an existing job.
 					carillon schedule preview --job report --zone America/New_York`,
+				Sections: []cmd.Section{{Heading: cmd.Common, Names: "cron every zone n job"}},
 				Flags: slices.Concat([]flags.Flag{
 					flags.String("job", "Preview the schedule of the existing job with this `ID`"),
 					flags.Time("after", "Show only times after this `TIME` (default: now)").Sets("after"),

@@ -45,6 +45,20 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 			# Run the first node of a three-node cluster.
 			carillon serve --name n1 --listen 10.0.0.1:7070 --insecure --cluster-secret-file secret \
 			--peers n1=10.0.0.1:7070,n2=10.0.0.2:7070,n3=10.0.0.3:7070`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "data listen config log-level"},
+			{Heading: cluster, Names: "name advertise peers join cluster-secret-file shards"},
+			{Heading: "security:", Names: "tls-cert tls-key tls-client-ca admin-token-file insecure allowed-host cors-origin"},
+			{Heading: "single sign-on:", Names: "oidc-issuer oidc-audience oidc-client-id oidc-client-secret-file console-url oidc-scope oidc-param " +
+				"oidc-jwks oidc-ca oidc-token-file oidc-extra-issuer"},
+			{Heading: "continuous backup:"},
+			{Heading: "limits and retention:", Names: "max-payload-bytes max-fires-per-day rate-limit-identity rate-limit-tenant rate-limit-address " +
+				"event-retention event-retention-bytes disk-reserve-bytes"},
+			{Heading: sizes},
+			{Heading: clock, Names: "tzdata"},
+			{Heading: "maintenance and diagnostics:", Names: "log-format shutdown-timeout raise-level-after verify-every " +
+				"verify-cpu-percent pprof-listen etcd-socket"},
+		},
 		Flags: allowingEmpty(slices.Concat([]flags.Flag{
 			flags.String(configFlag, "Read settings from this YAML `FILE`, whose keys are the names of these flags"),
 			flags.String("data", "Data `DIRECTORY`").Default(d.DataDir),
@@ -82,7 +96,7 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 				Default(d.DiskReserveBytes),
 			flags.Duration("raise-level-after", "After an upgrade, enable new features once all nodes have supported them for this `DURATION`").
 				Default(d.RaiseLevelAfter),
-			flags.Bool("pack-leaders", "In a cluster of three nodes, let one node lead all shards; set it on every node"),
+			flags.Bool("pack-leaders", "In a cluster of three nodes, let one node lead all shards; set it on every node").In(cluster),
 			flags.Duration("shutdown-timeout", "Maximum `DURATION` of a graceful shutdown").Default(d.ShutdownTimeout),
 			flags.String("etcd-socket", "Expose the embedded etcd on a Unix socket at this `PATH`, for operators (default: disabled)"),
 			flags.String("pprof-listen", "Serve Go profiles under /debug/pprof/ at this loopback `ADDRESS`, such as 127.0.0.1:6060 (default: disabled)"),

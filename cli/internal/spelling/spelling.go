@@ -2,7 +2,6 @@
 package spelling
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -17,9 +16,9 @@ var Synonyms = map[string][]string{
 	"show": {"get"}, "describe": {"get"}, "inspect": {"get"}, "view": {"get"},
 	"ls": {"list"}, "rm": {"delete"}, "remove": {"delete"}, "drop": {"delete"},
 	"edit": {"update"}, "set": {"update"}, "change": {"update"},
-	"run": {"trigger"}, "fire": {"trigger"}, "log": {"history"}, "logs": {"history"}, "load": {"import"},
+	"run": {"trigger"}, "fire": {"trigger"}, "load": {"import"},
 	"start": {"resume", "serve"}, "unpause": {"resume"}, "stop": {"pause", "cancel"}, "suspend": {"pause"},
-	"retry": {"requeue"}, "redrive": {"requeue"}, "status": {"cluster"}, "daemon": {"serve"},
+	"retry": {"requeue"}, "redrive": {"requeue"}, "daemon": {"serve"},
 
 	"server": {"--addr", "serve"}, "host": {"--addr"}, "url": {"--addr"}, "address": {"--addr"}, "endpoint": {"--addr"},
 	"after": {"--in"}, "when": {"--at"}, "time": {"--at"}, "interval": {"--every"},
@@ -31,37 +30,46 @@ var Synonyms = map[string][]string{
 func DidYouMean(typed string, known []string) string {
 	for _, meant := range Synonyms[strings.TrimLeft(typed, "-")] {
 		if slices.Contains(known, meant) {
-			return fmt.Sprintf("; did you mean %s?", meant)
+			return question(meant)
 		}
 	}
+	if best := nearest(typed, known); best != "" {
+		return question(best)
+	}
+	return ""
+}
+
+func question(meant string) string { return "; did you mean " + meant + "?" }
+
+// nearest returns the first of the known words that are closest to typed, or "" if none is close.
+func nearest(typed string, known []string) string {
 	best, least := "", maxEditDistance+1
 	for _, word := range known {
 		if n := distance(typed, word); n < least && n < len(word)/2 {
 			best, least = word, n
 		}
 	}
-	if best == "" {
-		return ""
-	}
-	return fmt.Sprintf("; did you mean %s?", best)
+	return best
 }
 
-// distance returns the Levenshtein distance between a and b, in bytes.
+// distance counts the insertions, deletions, replacements and swaps of adjacent bytes that turn a into b.
 func distance(a, b string) int {
-	row := make([]int, len(b)+1)
+	older, previous, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
 	for i := range len(a) {
-		diagonal := row[0]
+		older, previous, row = previous, row, older
 		row[0] = i + 1
 		for j := range len(b) {
-			replaced := diagonal
+			replaced := previous[j]
 			if a[i] != b[j] {
 				replaced++
 			}
-			diagonal = row[j+1]
-			row[j+1] = min(replaced, diagonal+1, row[j]+1)
+			row[j+1] = min(replaced, previous[j+1]+1, row[j]+1)
+			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
+				row[j+1] = min(row[j+1], older[j-1]+1)
+			}
 		}
 	}
 	return row[len(b)]

@@ -27,6 +27,10 @@ func RelayCommand(dial connection.Dialer) *cmd.Command {
 			"docs/guides/workers.md.",
 		Examples: `# Post the executions of the hooks queue as signed webhooks.
 			carillon relay --queue hooks --url https://example.com/hook --secret-file hook.secret --detect-json`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "queue url secret-file concurrency timeout"},
+			{Heading: "requests:", Names: "allow-private detect-json max-redirects max-retry-after"},
+		},
 		Flags: slices.Concat(RelayFlags(), []flags.Flag{
 			flags.Bool("detect-json", "Send JSON payloads of jobs without a content type as application/json, not application/octet-stream"),
 		}, workerFlags(10)),

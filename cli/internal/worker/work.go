@@ -52,6 +52,11 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 			"See docs/guides/workers.md.",
 		Examples: `# Run a script for each execution in the mail queue, four at a time.
 			carillon work --queue mail --concurrency 4 --timeout 5m -- ./send-mail.sh`,
+		Sections: []cmd.Section{
+			{Heading: cmd.Common, Names: "queue concurrency timeout capture-logs"},
+			{Heading: "failures:", Names: "fatal-exit tempfail-delay at-most-once kill-after"},
+			{Heading: "input and output:", Names: "no-result items"},
+		},
 		Flags: append([]flags.Flag{
 			flags.Duration("timeout", "Stop the program and fail the attempt after this `DURATION`").DefaultText("none"),
 			flags.Duration("kill-after", "Send SIGKILL if the program is still running this `DURATION` after SIGTERM").Default(defaultKillAfter),
@@ -109,7 +114,7 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 // workerFlags returns the flags that the work and relay commands share.
 func workerFlags(concurrency int) []flags.Flag {
 	const worker = "worker:"
-	return append(connection.Flags("connection:"),
+	return append(connection.Flags(flags.ConnectionHeading),
 		flags.Strings("queue", "`QUEUE` to claim from, or QUEUE=WEIGHT with a weight from 1 to 1000; repeatable").In(worker).Sets("queues", "weights"),
 		flags.Int("concurrency", "Run up to `N` executions at once").Default(concurrency).In(worker).Sets("concurrency"),
 		flags.Duration("lease", "Lease `DURATION`: how long this worker may go without a heartbeat").

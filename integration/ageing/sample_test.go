@@ -94,6 +94,7 @@ func (s *server) countControlRecords(m sample) {
 	}
 }
 
+// countMetricSeries counts a histogram by its sum and count only, so that one rare status code does not add a series for each bucket.
 func (s *server) countMetricSeries(m sample) {
 	res, err := http.Get("http://" + s.node.Address + "/metrics")
 	s.check(err)
@@ -103,7 +104,7 @@ func (s *server) countMetricSeries(m sample) {
 		s.t.Fatalf("read the metrics: %s, %v", res.Status, err)
 	}
 	for line := range strings.Lines(string(body)) {
-		if end := strings.IndexAny(line, "{ "); end > 0 && line[0] != '#' {
+		if end := strings.IndexAny(line, "{ "); end > 0 && line[0] != '#' && !strings.HasSuffix(line[:end], "_bucket") {
 			m[metricSeries+" of "+line[:end]]++
 		}
 	}

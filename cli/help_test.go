@@ -83,7 +83,10 @@ func TestUnknownCommandsSuggestTheRightOne(t *testing.T) {
 		"restore": restore, "restroe": restore, "restore --from x": restore, "help restore": restore, "cluster restore -h": restore,
 		"logs": logs, "log": logs, "logs -f x": logs, "jobs logs x": logs, "workflows": workflows, "workflow list": workflows,
 		"status": "'carillon cluster status'", "dlq": "'carillon dead-letters'", "whoami": "'carillon auth whoami'",
-		"jobs --queue mail list": "", "nonsense": "",
+		"tokens delete": "revoke", "executions rm": "cancel", "cluster remove": "remove-node", "workers delete": "", "cluster start": "",
+		"jobs create --retries 3": "--max-attempts",
+		"retries":                 "'carillon executions retry' or 'carillon dead-letters requeue' or 'carillon jobs create --max-attempts 3'",
+		"jobs --queue mail list":  "", "nonsense": "",
 	} {
 		got := session(t.Context(), nil, strings.Fields(line), nil)
 		_, suggested, _ := strings.Cut(got, "did you mean ")

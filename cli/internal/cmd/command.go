@@ -157,7 +157,7 @@ func group(name string) cli.ActionFunc {
 				known = append(known, command.Name)
 			}
 			typed := c.Args().First()
-			hint := spelling.DidYouMeanCommand(typed, known, c.App.Metadata[rootKey].(*Command).paths(""))
+			hint := spelling.DidYouMeanCommand(typed, known, c.App.Metadata[rootKey].(*Command).paths(""), name == c.App.Name)
 			return &exit.UsageError{Command: name, Text: fmt.Sprintf("unknown command %q%s", typed, hint)}
 		}
 		if c.Command.Name == "" || name == c.App.Name {

@@ -10,11 +10,14 @@ import (
 // maxSuggestions limits the commands that are suggested for a word that many groups have, such as "list".
 const maxSuggestions = 3
 
+var retryCommands = []string{"executions retry", "dead-letters requeue", "jobs create --max-attempts 3"}
+
 // Topics maps subjects that have no command of their own to the command lines that deal with them.
 var Topics = map[string][]string{
 	"workflows": {"jobs create --steps-file FILE", "executions steps"},
 	"sequences": {"jobs create --sequence-key KEY", "executions list --sequence-key KEY"},
-	"tasks":     {"jobs"}, "enqueue": {"jobs create"}, "submit": {"jobs create"}, "runs": {"executions"},
+	"retry":     retryCommands, "retries": retryCommands,
+	"tasks": {"jobs"}, "enqueue": {"jobs create"}, "submit": {"jobs create"}, "runs": {"executions"},
 	"run": {"serve", "work", "jobs trigger"}, "status": {"cluster status"}, "health": {"cluster status"},
 	"nodes": {"cluster status"}, "shards": {"cluster status"}, "dlq": {"dead-letters"}, "webhooks": {"relay"},
 	"login": {"contexts set"}, "config": {"contexts", "serve --config FILE"}, "users": {"tokens", "bindings"},
@@ -25,7 +28,10 @@ var Topics = map[string][]string{
 // DidYouMeanCommand is like DidYouMean for a word that is none of a group's commands, which are in siblings. It also searches
 // Topics and all, the full names of the program's commands without "carillon", with the most common first. An exact match anywhere
 // is preferred to a correction of the spelling.
-func DidYouMeanCommand(typed string, siblings, all []string) string {
+//
+// Below the top level, the user has already named a subject. A verb that several groups share is then not suggested, since
+// 'jobs delete' is no substitute for 'tokens delete'.
+func DidYouMeanCommand(typed string, siblings, all []string, isTopLevel bool) string {
 	typed = strings.ToLower(typed)
 	for _, word := range append([]string{typed, typed + "s", strings.TrimSuffix(typed, "s")}, Synonyms[typed]...) {
 		if slices.Contains(siblings, word) {
@@ -43,7 +49,10 @@ func DidYouMeanCommand(typed string, siblings, all []string) string {
 		if slices.Contains(siblings, word) {
 			return question(word)
 		}
-		if paths := byWord[word]; len(paths) > 0 {
+		switch paths := byWord[word]; {
+		case len(paths) > 1 && !isTopLevel:
+			return DidYouMean(typed, siblings)
+		case len(paths) > 0:
 			return question(fmt.Sprintf("'carillon %s'", strings.Join(paths[:min(len(paths), maxSuggestions)], "' or 'carillon ")))
 		}
 	}

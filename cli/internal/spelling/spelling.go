@@ -9,12 +9,14 @@ import (
 // maxEditDistance is the largest edit distance at which a known word is suggested for a typo.
 const maxEditDistance = 2
 
+var removals = []string{"delete", "revoke", "cancel", "purge", "remove-node"}
+
 // Synonyms maps words that other programs use to this program's commands and flags. The first candidate that is valid in the
 // current command is suggested.
 var Synonyms = map[string][]string{
 	"add": {"create"}, "new": {"create"}, "submit": {"create"}, "schedule": {"create"}, "put": {"create"},
 	"show": {"get"}, "describe": {"get"}, "inspect": {"get"}, "view": {"get"},
-	"ls": {"list"}, "rm": {"delete"}, "remove": {"delete"}, "drop": {"delete"},
+	"ls": {"list"}, "rm": removals, "remove": removals, "drop": removals, "delete": removals,
 	"edit": {"update"}, "set": {"update"}, "change": {"update"},
 	"run": {"trigger"}, "fire": {"trigger"}, "load": {"import"},
 	"start": {"resume", "serve"}, "unpause": {"resume"}, "stop": {"pause", "cancel"}, "suspend": {"pause"},
@@ -24,6 +26,7 @@ var Synonyms = map[string][]string{
 	"after": {"--in"}, "when": {"--at"}, "time": {"--at"}, "interval": {"--every"},
 	"data": {"--payload"}, "body": {"--payload"}, "file": {"--payload-file"}, "name": {"--id"}, "job-id": {"--id"},
 	"key": {"--idempotency-key"}, "format": {"--output"}, "dir": {"--data"}, "port": {"--listen"}, "bind": {"--listen"},
+	"retries": {"--max-attempts"}, "max-retries": {"--max-attempts"},
 }
 
 // DidYouMean returns a suggestion to append to an "unknown command" or "unknown flag" error, or "" if there is none.

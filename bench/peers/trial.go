@@ -87,9 +87,8 @@ func (t *trial) startWorkers(ctx context.Context, l *ledger, handlerTime time.Du
 	}
 }
 
-// finish audits the jobs, and adds the CPU time since the given sample to the result.
-func (t *trial) finish(l *ledger, jobs []job, before cpuSample) (result, error) {
-	cost := t.cpu().costSince(before, len(jobs))
+// finish audits the jobs, and adds their CPU cost to the result.
+func finish(l *ledger, jobs []job, cost cpuCost) (result, error) {
 	measured, err := l.audit(jobs)
 	measured.cpu = cost
 	return measured, err

@@ -139,7 +139,7 @@ func (s scheduled) run(ctx context.Context, t *trial) (result, error) {
 	sleep(ctx, time.Until(first))
 	l.wait(ctx)
 	sleep(ctx, t.duration(coolDownTime))
-	return t.finish(l, jobs, before)
+	return finish(l, jobs, t.cpu().costSince(before, n))
 }
 
 // arrivals creates jobs to run now at random moments, whether or not earlier calls have returned. Lateness counts from the planned
@@ -169,6 +169,7 @@ func (a arrivals) run(ctx context.Context, t *trial) (result, error) {
 		return result{}, fmt.Errorf("create a job: %w", err)
 	}
 	l.wait(ctx)
+	sleep(ctx, t.duration(coolDownTime))
 	return l.audit(jobs)
 }
 
@@ -191,5 +192,7 @@ func drainBacklog(ctx context.Context, t *trial) (result, error) {
 	stop := t.startWorkers(ctx, l, fleetHandlerTime, fleet...)
 	defer stop()
 	l.wait(ctx)
-	return t.finish(l, evenlyDue(n, began, 0), before) // the rate counts from the workers' start
+	cost := t.cpu().costSince(before, n)
+	sleep(ctx, t.duration(coolDownTime))
+	return finish(l, evenlyDue(n, began, 0), cost) // the rate counts from the workers' start
 }

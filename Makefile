@@ -167,11 +167,16 @@ SCALE_DIR ?= carillon-scale
 scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (45 GB in SCALE_DIR; run it again to resume)
 	./carillon bench scale --dir '$(SCALE_DIR)'
 
-soak: build ## Run recurring jobs for an hour while their history expires every minute
+soak: build ## Run recurring jobs for an hour while their history expires every minute, then test-ageing
 	./carillon bench soak
+	$(MAKE) test-ageing
+
+.PHONY: test-ageing
+test-ageing: ## Check that nothing keeps growing during a year on the virtual clock
+	$(GO_TEST) -tags soak ./integration/ageing
 
 # These tags only add test files.
-TEST_TAGS = compat,upgrade,s3,deploy,netns,disks,nginx,kubernetes,databases,sdks,applications,examples
+TEST_TAGS = compat,upgrade,s3,deploy,netns,disks,nginx,kubernetes,databases,sdks,applications,examples,soak
 lint: ## Run gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...

@@ -13,7 +13,7 @@
 //  2. At that time the leader proposes Advance, which pops the due timers (txn). The execution
 //     is held if its job is paused, and otherwise becomes ready in its queue (executions).
 //  3. Claim checks the limits (permits) and leases the execution under the next fencing number.
-//     If a worker is already waiting and no limits apply, Advance leases it directly.
+//     From level 4, a Claim can also pick the due timer, which skips the ready row.
 //  4. Heartbeats extend the lease, and Completions ends it (executions). A success moves the
 //     execution to the history. A failure makes it a timer again, for a retry from step 2, or a
 //     dead letter after the last attempt. If the worker disappears, the lease's timer ends it.

@@ -21,17 +21,20 @@ var classWeights = [10]int{2, 3, 5, 7, 10, 15, 22, 33, 50, 75}
 // beside it. Each priority has its share all the same, the lowest waits at most ten times its fair time, and all of it ends done: as long as
 // workers are what is scarce, and where a limit of the queue is that is smaller than the number of shards.
 func TestDrillATenantFloodsTheWorkers(t *testing.T) {
-	t.Parallel()
+	parallel(t)
 	for name, limit := range map[string]int{"few workers": 0, "a limit of 10": 10} {
 		t.Run(name, func(t *testing.T) {
-			parallel(t)
-			const stretch = 1000 // of turns, while each shard has something of each priority
-			f := startFleet(t, 3)
+			const stretch = 1000 // of turns, while each leader has something of each priority
+			// Shares hold for each leader, so none may run out of a priority. Three workers whose claims are filled take up to 192 jobs
+			// for each shard of a leader before they visit another. With five shards, that would be most of the leader's jobs.
+			shards, places := "6", 4
+			if limit > 0 {
+				shards, places = "16", 20
+			}
+			f := startFleet(t, 3, "--shards", shards)
 			f.nodes[0].awaitStatus("three voters everywhere", whole)
-			places := 4
 			if limit > 0 {
 				f.nodes[0].cli("queues", "create", "busy", "--concurrency", strconv.Itoa(limit))
-				places = 20
 			}
 			sum := 0
 			for _, w := range classWeights {
@@ -78,7 +81,9 @@ func (f *fleet) run(queue string, n, places int) (order []int) {
 	var mu sync.Mutex
 	config := client.WorkerConfig{Queues: []string{queue}, Concurrency: places, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
 	var stops []func()
-	for _, node := range f.nodes {
+	for i, node := range f.nodes {
+		// The name decides the order in which a worker visits the leaders, and the default name contains the process id.
+		config.Name = fmt.Sprint("worker-", i)
 		stops = append(stops, goWorker(f.t, node.addr, config, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			mu.Lock()
 			order = append(order, int(e.Priority))

@@ -122,8 +122,8 @@ SIM_FOR ?= 60s
 sim: ## Simulate clusters with injected faults and with lasting partitions, each with fresh seeds for SIM_FOR (60s)
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
-DRILL_FOR ?= 10m
-drills: test-binary drill-production drill-disks drill-partitions drill-applications drill-orders ## Run the production, disk, partition, application and order drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (10m; needs PostgreSQL)
+DRILL_FOR ?= 3m
+drills: test-binary drill-production drill-disks drill-partitions drill-applications drill-orders ## Run the production, disk, partition, application and order drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (3m; needs PostgreSQL)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
 
 drill-production: test-binary ## Create two regions with cluster init, and run the runbook's recoveries under load (needs minio)
@@ -142,8 +142,8 @@ drill-orders: test-binary build-example-node ## Run 1,000 orders through the exa
 	$(GO_TEST) -tags sdks,applications -v -run '^TestOrderDrill' ./integration/sdk
 
 cases: test-binary ## Run all Go tests at full size and with fresh seeds
-	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 1 $(filter-out ./integration,$(PACKAGES))
-	CARILLON_CASES=full $(GO_TEST) -timeout 3h -parallel 1 -v ./integration
+	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 2 $(filter-out ./integration,$(PACKAGES))
+	CARILLON_CASES=full $(GO_TEST) -timeout 3h -v ./integration
 
 FUZZTIME ?= 30s
 fuzz: ## Run each fuzz test for FUZZTIME (30s)

@@ -68,7 +68,7 @@ func (w *rewriter) stop() error {
 // The leader must protect the log that is written while a snapshot is in transit. At full size the snapshot takes 20 seconds, and
 // the leader writes more than the 256 MiB that it otherwise keeps, so without protection the replica would need a second snapshot.
 func TestAWipedReplicaCatchesUpWithOneSnapshotWhileWritesContinue(t *testing.T) {
-	parallel(t)
+	aloneAtFullSize(t)
 	f := startFleet(t, 3, "--shards", "1", "--snapshot-rate-bytes", fmt.Sprint(2<<20))
 	f.nodes[0].awaitStatus("three voters", whole)
 	for i := range testtier.Size(16, 40) << 20 / catchUpPayloadBytes {

@@ -21,7 +21,7 @@ var classWeights = [10]int{2, 3, 5, 7, 10, 15, 22, 33, 50, 75}
 // beside it. Each priority has its share all the same, the lowest waits at most ten times its fair time, and all of it ends done: as long as
 // workers are what is scarce, and where a limit of the queue is that is smaller than the number of shards.
 func TestDrillATenantFloodsTheWorkers(t *testing.T) {
-	parallel(t)
+	aloneAtFullSize(t)
 	for name, limit := range map[string]int{"few workers": 0, "a limit of 10": 10} {
 		t.Run(name, func(t *testing.T) {
 			const stretch = 1000 // of turns, while each leader has something of each priority

@@ -78,7 +78,7 @@ type contest struct {
 // TestSharesUnderLimits: a limit takes nobody's share, though its permits are the shards' and a party may be in one of them. With several nodes that
 // party has its share of its leader's starts. "make cases" plays all contests.
 func TestSharesUnderLimits(t *testing.T) {
-	parallel(t)
+	aloneAtFullSize(t)
 	var all []contest
 	for _, r := range []rivals{equalTenants, equalKeys, urgentRival, strictFloor} {
 		for _, b := range []bound{slowSlots, quickSlots, queueRate} {

@@ -84,7 +84,7 @@ func (w *numberedWork) requireEachOnce(t *testing.T, parallelism int) {
 
 // Cases S1 and W2.
 func TestASequenceAndAFanOutContinueAcrossAFailoverAndASplit(t *testing.T) {
-	parallel(t)
+	aloneAtFullSize(t)
 	const parallelism = 200
 	f := startFleet(t, 3, "--shards", "1")
 	f.nodes[0].awaitStatus("the shard has three voters", whole)

@@ -42,6 +42,14 @@ func parallel(t *testing.T) {
 	t.Cleanup(func() { runningTests.Add(-1) })
 }
 
+// aloneAtFullSize is parallel for a test whose full size either needs an idle machine or would starve the other tests.
+func aloneAtFullSize(t *testing.T) {
+	t.Helper()
+	if isSmall := testtier.Size(true, false); isSmall {
+		parallel(t)
+	}
+}
+
 // isMachineBusy samples the number of runnable threads for 150 ms. It returns true if that number is unknown.
 func isMachineBusy() bool {
 	const samples = 6

@@ -44,7 +44,7 @@ func wantShare(t *testing.T, what string, got, want int) {
 // holds only while the workers are the bottleneck, so it is checked at full size, on an otherwise idle machine. By default the
 // benchmark only has to report every figure; TestDrillATenantFloodsTheWorkers and TestW6SharesThroughTheBinary check the shares.
 func TestTheFairnessBenchmarkReportsItsShares(t *testing.T) {
-	parallel(t)
+	aloneAtFullSize(t)
 	bench, log := exec.Command(binary(t), "bench", "fair", "--shards", "16", "--n", testtier.Size("2000", "60000"), "-o", "json"), &logTail{}
 	bench.Stderr = log
 	out, err := bench.Output()

@@ -131,7 +131,7 @@ func (s *step) chooseAction(planned *carillonv1.Job) {
 	switch {
 	case s.current == nil && version != 0:
 		s.err = fmt.Errorf("%w: the file expects version %d, but the job does not exist", client.ErrVersionConflict, version)
-	case s.current == nil && isPast(planned):
+	case s.current == nil && s.job.Spec.GetSchedule() != nil && isPast(planned):
 		s.action, s.changes = actionPast, nil
 	case s.current == nil:
 		s.action, s.changes = actionCreate, nil

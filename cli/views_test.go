@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 const (
@@ -72,6 +74,33 @@ func (s realServer) must(args ...string) string {
 		s.t.Fatalf("%q: exit %d\n%s%s", args, code, out, errs)
 	}
 	return out
+}
+
+// Work is clienttest's Work with a stop that also waits until the server has dropped the worker's cancelled claim. Until then that
+// claim can still get a lease, which nobody would complete. Call stop only while no other worker runs.
+func (s realServer) Work(config client.WorkerConfig, handler client.Handler) (stop func()) {
+	s.t.Helper()
+	stopWorker := s.Server.Work(config, handler)
+	return sync.OnceFunc(func() {
+		s.awaitWaitingClaim(true) // A claim that is still on its way would escape the second check.
+		stopWorker()
+		s.awaitWaitingClaim(false)
+	})
+}
+
+// awaitWaitingClaim polls until some worker has a waiting claim, or until none has.
+func (s realServer) awaitWaitingClaim(want bool) {
+	s.t.Helper()
+	isWaiting := func(w *carillonv1.ConnectedWorker) bool { return w.WaitingClaims > 0 }
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+		res, err := s.Client().ListWorkers(s.t.Context(), &carillonv1.ListWorkersRequest{})
+		if err == nil && slices.ContainsFunc(res.Workers, isWaiting) == want {
+			return
+		}
+		if time.Now().After(deadline) {
+			s.t.Fatalf("want a waiting claim: %t; the workers are %v, %v", want, res, err)
+		}
+	}
 }
 
 // storeUnruly puts unruly text in every field that accepts it, and returns the id of a dead letter.

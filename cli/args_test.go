@@ -53,7 +53,7 @@ func TestCompletionNamesCommandsAndFlags(t *testing.T) {
 		{"jobs create --pay --generate-bash-completion", []string{"--payload", "--payload-file"}},
 		{"completion bash", []string{"complete -o default -F _carillon carillon"}},
 		{"completion zsh", []string{"compdef _carillon carillon"}},
-		{"completion fish", []string{"complete -c carillon"}},
+		{"completion fish", []string{"complete -c carillon", "-l max-attempts"}},
 	}
 	// The parser's completion looks at the process's own arguments.
 	own := os.Args

@@ -10,6 +10,7 @@ package cli
 import (
 	"context"
 	"io"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -53,11 +54,16 @@ func Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	if len(args) > 0 {
 		name = args[0]
 	}
-	return cmd.Run(ctx, newApp(name, client.New), args, stdin, stdout, stderr)
+	return cmd.Run(ctx, newApp(name, client.New, args...), args, stdin, stdout, stderr)
 }
 
-// newApp returns the command tree of a program that was invoked by name. Commands get their clients from dial.
-func newApp(name string, dial connection.Dialer) *cli.App {
+// newApp returns the command tree of a program that was invoked by name. Commands get their clients from dial. Given the
+// words of a command line, it builds only what that line needs.
+func newApp(name string, dial connection.Dialer, words ...string) *cli.App {
+	completion := about.CompletionCommand()
+	if slices.Contains(words, completion.Name) {
+		words = nil // The script for fish lists every command and flag.
+	}
 	return cmd.NewApp(&cmd.Command{
 		Name: "carillon", Usage: "A distributed job scheduler in one binary",
 		Examples: `# Start a server.
@@ -109,7 +115,7 @@ func newApp(name string, dial connection.Dialer) *cli.App {
 			encryption.Command(),
 			contexts.Command(dial),
 			about.VersionCommand(),
-			about.CompletionCommand(),
+			completion,
 		},
-	}, node.Version, dial)
+	}, node.Version, dial, words...)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"testing"
@@ -43,6 +44,7 @@ func TestMain(m *testing.M) {
 	}
 	os.Setenv(connection.ConfigVariable, os.DevNull)
 	os.Unsetenv("COLUMNS")
+	debug.SetGCPercent(400) // Thousands of command lines allocate much and keep little.
 	goleak.VerifyTestMain(m)
 }
 
@@ -141,7 +143,7 @@ type invocation struct {
 func (i *invocation) run(ctx context.Context, args []string) int {
 	app := newApp(args[0], func(address string, opts ...client.Option) (*client.Client, error) {
 		return client.New(address, append(opts, client.WithTransport(i.transport))...)
-	})
+	}, args...)
 	return cmd.Run(ctx, app, args, i.stdin, i.stdout, i.stderr)
 }
 

@@ -75,8 +75,8 @@ func (a Offline) bind(*Command, connection.Dialer) ([]flags.Flag, cli.ActionFunc
 	}
 }
 
-// build returns the parser's form of the command whose full name is path.
-func (d *Command) build(path string, dial connection.Dialer) *cli.Command {
+// build returns the parser's form of the command whose full name is path. See NewApp for only.
+func (d *Command) build(path string, dial connection.Dialer, only []string) *cli.Command {
 	built := &cli.Command{
 		Name: d.Name, Usage: d.Usage, ArgsUsage: d.ArgsUsage, Description: strings.TrimSpace(d.Description + "\n\nExamples:"),
 		HideHelpCommand: true, OnUsageError: onUsageError,
@@ -85,7 +85,11 @@ func (d *Command) build(path string, dial connection.Dialer) *cli.Command {
 		built.Description += "\n  " + strings.TrimSpace(line)
 	}
 	for _, sub := range d.Subcommands {
-		built.Subcommands = append(built.Subcommands, sub.build(path+" "+sub.Name, dial))
+		if len(only) > 0 && !slices.Contains(only, sub.Name) {
+			built.Subcommands = append(built.Subcommands, &cli.Command{Name: sub.Name, Usage: sub.Usage})
+			continue
+		}
+		built.Subcommands = append(built.Subcommands, sub.build(path+" "+sub.Name, dial, only))
 	}
 	if len(d.Subcommands) > 0 {
 		built.UsageText, built.Action = path+" COMMAND", group(path)

@@ -17,9 +17,10 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 )
 
-// NewApp returns the parser for a tree of commands. It is good for one command line.
-func NewApp(root *Command, version string, dial connection.Dialer) *cli.App {
-	built := root.build(root.Name, dial)
+// NewApp returns the parser for a tree of commands. It is good for one command line. If only has the words of that line, the
+// commands that it does not name are just listed, without their flags and subcommands, which take milliseconds to build.
+func NewApp(root *Command, version string, dial connection.Dialer, only ...string) *cli.App {
+	built := root.build(root.Name, dial, only)
 	return &cli.App{
 		Name: root.Name, Usage: root.Usage, Version: version, Description: built.Description,
 		Commands: built.Subcommands, Action: built.Action, OnUsageError: onUsageError,

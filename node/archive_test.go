@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,12 +14,16 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/objstore"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // archiveDir is the location of a test's archive.
@@ -148,11 +153,17 @@ func (n *splitNode) awaitBehindAlarm(want bool) (message string) {
 	return message
 }
 
-// createLargeJobs writes more log than a shard keeps without a hold.
+// createLargeJobs writes more log than a shard keeps without a hold. It avoids JSON, which is slow under the race detector.
 func (n *splitNode) createLargeJobs(prefix string) {
 	n.t.Helper()
+	jobs := carillonv1connect.NewJobServiceClient(http.DefaultClient, "http://"+n.addr, connect.WithAcceptCompression("gzip", nil, nil))
+	tomorrow := &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: durationpb.New(24 * time.Hour)}}
 	for i := range 24 {
-		n.succeed("POST", "/v1/jobs", map[string]any{"id": fmt.Sprint(prefix, i), "payload": make([]byte, 200<<10), "schedule": map[string]any{"delay": "86400s"}})
+		job := &carillonv1.JobSpec{Id: fmt.Sprint(prefix, i), Payload: make([]byte, 200<<10), Schedule: tomorrow}
+		awaitNoError(n.t, func() error { // An election may interrupt the call, which is idempotent.
+			_, err := jobs.CreateJob(n.t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: job}))
+			return err
+		})
 	}
 }
 

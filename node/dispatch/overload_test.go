@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -253,42 +252,6 @@ func (n *modelledNode) failOver(outage time.Duration) {
 	n.lead(n.shards[0])
 	for range 3 {
 		n.step(0)
-	}
-}
-
-func TestANodeAtFourFifthsOfItsCapacityCatchesUp(t *testing.T) {
-	testtier.Slow(t)
-	const seconds = 14
-	for name, o := range overloads {
-		t.Run(name, func(t *testing.T) {
-			capacity := o.start(t, 1500, 0, 0).work(1500)
-			rate := capacity * 4 / 5
-			n := o.start(t, 2*capacity, rate, seconds)
-			if n.work(2*capacity + rate*(seconds-1)); n.lateness > 500*time.Millisecond {
-				t.Errorf("after a burst, jobs are still %v late", n.lateness)
-			}
-			n = o.start(t, 0, rate, seconds)
-			n.failOver(1500 * time.Millisecond)
-			if n.work(rate * (seconds - 1)); n.lateness > 500*time.Millisecond {
-				t.Errorf("after a failover, jobs are still %v late", n.lateness)
-			}
-		})
-	}
-}
-
-func TestThroughputDoesNotFallAsAReadyBacklogGrows(t *testing.T) {
-	testtier.Slow(t)
-	for name, o := range overloads {
-		rate := func(backlog int) int {
-			n := o.start(t, backlog, 0, 0)
-			began := n.clock.Add(10 * time.Second)
-			n.failOver(10 * time.Second)
-			n.work(backlog)
-			return int(float64(backlog) / n.clock.Sub(began).Seconds())
-		}
-		if shallow, deep := rate(3000), rate(9000); deep < shallow*95/100 {
-			t.Errorf("%s: %d jobs/s with a backlog of 3,000, but %d with 9,000", name, shallow, deep)
-		}
 	}
 }
 

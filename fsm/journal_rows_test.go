@@ -217,6 +217,15 @@ func TestALeaseThatOutlivesItsTenantCannotBeginAPartialJournal(t *testing.T) {
 	p.expectRows(KindExtended, 0)
 }
 
+func TestALeaseThatOutlivesItsTenantAcceptsNoSignal(t *testing.T) {
+	r := newOrderingShard(t)
+	r.createJob("order", &storagev1.Schedule{}, nil)
+	id := ExecutionID(r.leaseAll()[0])
+	r.wipeTenant()
+	r.expectRefusal(hintedSignal(r.s, id, "approved", ""), "job was deleted")
+	r.expectRows(KindExtended, 0)
+}
+
 func TestASplitFollowsASuspensionThatEndsDuringTheCopy(t *testing.T) {
 	p := newPurchase(t, nil).awaitApproval()
 	p.must(beginSplit(splitInto(1, 2, uint32(keys.Slot("t", "order")))))

@@ -88,6 +88,7 @@ func (m *modelTest) releaseJobs(untilMS int64) (skipped uint64) {
 // release applies a mode of release to an unfinished execution.
 func (e *modelExecution) release(mode storagev1.ReleaseMode) {
 	switch {
+	case e.state == "running" && mode == asRun: // even a cancelled run continues, to finish its cleanup
 	case e.cancel:
 		e.state = "cancelled"
 	case mode == asDeadLetters:

@@ -226,6 +226,13 @@ func TestALeaseThatOutlivesItsTenantAcceptsNoSignal(t *testing.T) {
 	r.expectRows(KindExtended, 0)
 }
 
+func TestADeadLetterOfADeletedJobAcceptsNoSignal(t *testing.T) {
+	p := newPurchase(t, nil)
+	p.report(p.lease, "final", 0)
+	p.deleteAllJobs()
+	p.expectRefusal(p.approval(), "job was deleted")
+}
+
 func TestASplitFollowsASuspensionThatEndsDuringTheCopy(t *testing.T) {
 	p := newPurchase(t, nil).awaitApproval()
 	p.must(beginSplit(splitInto(1, 2, uint32(keys.Slot("t", "order")))))

@@ -89,7 +89,7 @@ func (s *Signals) refusal(e *storagev1.Execution, j *journals.Journal, signal *s
 	switch {
 	case e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED && e.State != storagev1.ExecutionState_EXECUTION_STATE_DEAD:
 		return result.Refuse(result.FailedPrecondition, "the execution has ended, so it accepts no new signals")
-	case s.Status.OutlivedJob(e), e.CancelRequested && s.Status.JobOf(e) == nil: // deleting a tenant leaves no stop markers
+	case s.Status.OutlivedJob(e), s.Status.JobOf(e) == nil: // a dead letter, or a lease of a deleted tenant, may have no stop marker
 		return result.Refuse(result.FailedPrecondition, "the execution's job was deleted")
 	case j.IsLost(e):
 		return result.Refuse(result.FailedPrecondition, "the execution's journal is lost; see 'carillon cluster repair'")

@@ -244,6 +244,16 @@ func TestACancelledRunReportsHowItsCleanupEnded(t *testing.T) {
 	}
 }
 
+func TestDeletingAJobEndsTheCleanupOfARunThatWasAlreadyCancelled(t *testing.T) {
+	r := startBilling(t, withCleanup)
+	run, _ := r.leaseWork()
+	r.cancelByID(run)
+	r.deleteByID("billing")
+	if ReadRun(r.s, r.expectState(run, "running")).CleaningUp {
+		t.Error("the run still reports a cleanup")
+	}
+}
+
 func TestARunThatNoWorkerHasSeenNeedsNoCleanup(t *testing.T) {
 	for _, hasBegun := range []bool{false, true} {
 		r := startBilling(t, withCleanup)

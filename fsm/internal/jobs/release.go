@@ -78,6 +78,7 @@ func (rl *Releaser) releaseHeldRow(row rows.Row) bool {
 		isDeleted := rl.Status.OutlivedJob(e)
 		if isDeleted {
 			rl.Executions.Cancel(row.Key, e, "")
+			rl.Executions.Runs.AbandonCleanup(e)
 		}
 		return isDeleted
 	}

@@ -51,6 +51,13 @@ func (t *Table) SkipCleanup(e *storagev1.Execution) {
 	}
 }
 
+// AbandonCleanup ends the cleanup of the stopped run e, whose job has been deleted.
+func (t *Table) AbandonCleanup(e *storagev1.Execution) {
+	if run := t.own(e); run != nil && t.Tx.Meta.Level >= bound.CleanupLevel {
+		t.stopCleanup(run)
+	}
+}
+
 func (t *Table) stopCleanup(run *Run) {
 	if run.CleaningUp {
 		run.CleaningUp = false

@@ -80,6 +80,10 @@ func (m *modelTest) fireRunDeadlines() {
 		}
 		timer := keys.ExecutionTimer(l.deadline, TimerWake, new(keys.RunIdentity(run.id)))
 		m.must(&storagev1.Command{Advance: &storagev1.Advance{Timers: [][]byte{timer}}})
+		if m.settleRun(run); run.state != "running" { // a wake that a quarantine has deferred comes first
+			m.settle()
+			continue
+		}
 		if m.reached["run timeout"]++; l.timedOut {
 			m.skipCleanup(run)
 		} else {

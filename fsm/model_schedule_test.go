@@ -35,9 +35,15 @@ func (m *modelTest) wait() {
 }
 
 func (m *modelTest) advance() {
+	before := m.now
 	m.wait()
 	m.fireRunDeadlines()
 	wasReady := m.executionsIn("ready")
+	for _, run := range m.executionsIn("running") {
+		if !run.isLateAt(before) {
+			m.settleRun(run) // a wake that a quarantine has deferred precedes a later start deadline
+		}
+	}
 	hadChildren := m.hasChildren && len(m.pendingChildren()) > 0
 	for _, e := range m.executions {
 		if e.state == "leased" {

@@ -75,10 +75,15 @@ func (m *modelTest) work(outcome storagev1.Outcome) func(*modelExecution) {
 // drawStartDeadline returns 0 or a duration. It never ends on a whole second, where the order of timers would matter.
 func (m *modelTest) drawStartDeadline() int64 { return choose[int64](m, 0, 0, 0, 0, 10_500, 40_500) }
 
+// isLateAt reports whether e has missed its start deadline at a time. A run that is being cancelled has none.
+func (e *modelExecution) isLateAt(ms int64) bool {
+	return e.isLive() && !e.cancel && !e.hasStarted && e.startDeadline > 0 && ms > e.id.NominalMS+e.startDeadline
+}
+
 // expireIfLate ends an execution that has missed its start deadline. A step has that of its run.
 func (m *modelTest) expireIfLate(e *modelExecution) bool {
 	e = cmp.Or(e.run, e)
-	if e.isLive() && !e.hasStarted && e.startDeadline > 0 && m.now > e.id.NominalMS+e.startDeadline {
+	if e.isLateAt(m.now) {
 		e.state = "expired"
 	}
 	return e.state == "expired"

@@ -54,9 +54,13 @@ func (m *modelTest) filterTask() {
 	if kind == cancelKind && !isOpen {
 		want = m.cancelAll(jobs, dryRun)
 	} else if kind == cancelKind {
-		ready := m.executionsIn("ready")
+		ready, matched := m.executionsIn("ready"), m.cancellable(jobs)
 		want = m.cancelAll(jobs, dryRun)
 		m.claimAtMost(MaxBatch, ready[:min(len(ready), 3)]) // moves executions behind the task's cursor
+		if dryRun {
+			m.settle()
+			want -= len(slices.DeleteFunc(matched, (*modelExecution).isLive)) // the claim found them past their start deadlines
+		}
 		if i := slices.IndexFunc(jobs, func(j *modelJob) bool { return !j.oneShot }); i >= 0 {
 			m.trigger(jobs[i])
 		}
@@ -80,14 +84,19 @@ func (m *modelTest) cancelAll(jobs []*modelJob, dryRun bool) (n int) {
 			m.endWait(j)
 		}
 	}
-	for _, e := range m.executions {
-		if e.isLive() && !e.cancel && !e.cleansUp && slices.Contains(jobs, e.job) {
-			if n++; !dryRun {
-				e.stop()
-			}
+	for _, e := range m.cancellable(jobs) {
+		if n++; !dryRun {
+			e.stop()
 		}
 	}
 	return n
+}
+
+// cancellable returns the executions of jobs that a cancellation by filter matches.
+func (m *modelTest) cancellable(jobs []*modelJob) []*modelExecution {
+	return slices.DeleteFunc(slices.Clone(m.executions), func(e *modelExecution) bool {
+		return !e.isLive() || e.cancel || e.cleansUp || !slices.Contains(jobs, e.job)
+	})
 }
 
 // deadLetterTask requeues or purges all dead letters, or those with one reason.

@@ -29,6 +29,15 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	r.moveBacklog()
 	r.hasJournals = true
 	r.play(n / 3)
+	r.forgetSettings()
+}
+
+// forgetSettings deletes a queue's settings, and removes all tombstones while other commands arrive.
+func (r *recorder) forgetSettings() {
+	r.n++
+	r.entry(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: pick(r, "q0", "q1", "q2"), Version: uint64(r.n), Deleted: true}})
+	r.entry(r.command(), forgetAll(r.s), r.command())
+	r.play(10)
 }
 
 // cancelNewBackfill starts a backfill and cancels it. A random cancellation seldom names one that exists.

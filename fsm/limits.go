@@ -34,7 +34,7 @@ func requestedRows(c *storagev1.Command) int {
 		return bound.StepLimit(c.StepTask.Limit)
 	case c.Housekeep != nil:
 		return bound.StepLimit(c.Housekeep.Limit)
-	case c.ReleaseQuarantine != nil, c.SealSplit != nil, c.UndeleteJobs != nil:
+	case c.ReleaseQuarantine != nil, c.SealSplit != nil, c.UndeleteJobs != nil, c.ForgetSettings != nil:
 		return MaxBatch
 	case c.DeleteJob != nil:
 		return 1 + len(c.DeleteJob.Hints)

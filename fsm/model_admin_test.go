@@ -82,6 +82,15 @@ func (m *modelTest) pauseBySettings() {
 	}
 }
 
+// forgetSettings deletes the queue's settings and removes their tombstone. A delayed pause must not bring them back.
+func (m *modelTest) forgetSettings() {
+	delayed := &storagev1.QueueSettings{Name: "q", Version: m.next(), Paused: true}
+	m.putQueue(&storagev1.QueueSettings{Deleted: true})
+	m.must(forgetAll(m.s))
+	m.expect(Moved, &storagev1.Command{PutQueue: delayed})
+	m.putQueue(&storagev1.QueueSettings{})
+}
+
 // limit gives the queue a concurrency limit for a moment. Nothing starts until the shard has permits, and then it gets them all.
 func (m *modelTest) limit() {
 	era, spare := m.next(), 1+m.intN(2)

@@ -142,6 +142,9 @@ func (m *modelTest) step(*rapid.T) {
 	if m.level >= bound.UndeleteLevel {
 		add(2, m.onJob(m.deleteAndUndelete, "active", "paused", "exhausted"))
 	}
+	if m.level >= bound.ForgetSettingsLevel {
+		add(1, m.forgetSettings)
+	}
 	if m.level >= bound.UnstartedLevel {
 		add(2, m.onJob(m.moveAndReturn, "active", "paused"))
 	}

@@ -72,6 +72,7 @@ type services struct {
 	tasks       *maintenance.Tasks
 	permits     *maintenance.Permits
 	housekeeper *maintenance.Housekeeper
+	tombstones  *maintenance.Tombstones
 	levels      *maintenance.Levels
 
 	checker       *admin.Checker
@@ -143,6 +144,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	}
 	n.assembleAdmin(s)
 	s.work.Gateway, s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.gateway, s.expander, s.tasks, s.housekeeper
+	s.work.Tombstones = s.tombstones
 	s.work.Permits = s.permits
 	n.publicAPI = &apiBackend{
 		Mapper: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
@@ -252,6 +254,7 @@ func (n *Node) assembleMaintenance(s *services) error {
 	s.settings = maintenance.NewSettings(s.plane, n.local, s.gateway, failures, n.logger)
 	s.tasks = maintenance.NewTasks(n.local, s.gateway, n.zones.Calendar(), s.clock.Notify, failures)
 	s.tenants = &maintenance.Tenants{Settings: s.settings, Tasks: s.tasks, Viewer: s.gateway}
+	s.tombstones = &maintenance.Tombstones{Settings: s.settings, Viewer: s.gateway}
 	s.permits = maintenance.NewPermits(n.local, s.gateway, failures)
 	s.housekeeper = &maintenance.Housekeeper{Local: n.local, Failures: failures}
 	s.levels = &maintenance.Levels{

@@ -36,6 +36,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 		{"tasks", s.tasks.Run},
 		{"tenant deletion", s.tenants.Run},
 		{"housekeeping", s.housekeeper.Run},
+		{"deleted settings", s.tombstones.Run},
 		{"level", s.levels.Run},
 		{"tenant usage", s.admission.CountUsage},
 		{"replica checks", s.checker.Run},

@@ -5,7 +5,6 @@ package ageing
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"time"
@@ -17,8 +16,6 @@ import (
 	"github.com/carillon-scheduler/carillon/client/durable"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
-
-var reuseSettings = flag.Bool("reuse-settings", false, "give each week's queue settings, tenant settings and pause rule the same name")
 
 // permanent names the tenant, the queue and the worker that last for the whole test.
 const permanent = "permanent"
@@ -112,19 +109,15 @@ func (s *server) startPermanentJobs() {
 // runWeek runs the same workload as in every other week, under names that are never used again.
 func (s *server) runWeek(n int) {
 	ctx, name, end := s.t.Context(), fmt.Sprintf("week%03d", n), s.now.Add(week)
-	setting := name
-	if *reuseSettings {
-		setting = "reused"
-	}
-	s.must(s.api.CreateQueue(ctx, limitedQueue(setting)))
-	s.must(s.api.CreateTenant(ctx, &v1.CreateTenantRequest{Tenant: &v1.Tenant{Name: setting, StartRate: highRate(), MaxPendingJobs: 10_000}}))
+	s.must(s.api.CreateQueue(ctx, limitedQueue(name)))
+	s.must(s.api.CreateTenant(ctx, &v1.CreateTenantRequest{Tenant: &v1.Tenant{Name: name, StartRate: highRate(), MaxPendingJobs: 10_000}}))
 	token, err := s.api.CreateToken(ctx, &v1.CreateTokenRequest{Name: name, Grants: []*v1.Grant{{Role: v1.Role_ROLE_ADMIN}}})
 	s.check(err)
 	c := s.connect(client.WithToken(token.Secret))
 	consumer, err := c.CreateEventConsumer(ctx, &v1.CreateEventConsumerRequest{Name: name})
 	s.check(err)
 
-	s.runJobs(c, name, setting)
+	s.runJobs(c, name)
 
 	events, err := c.ReadEvents(ctx, &v1.ReadEventsRequest{Cursor: consumer.Cursor})
 	s.check(err)
@@ -132,20 +125,20 @@ func (s *server) runWeek(n int) {
 	s.check(c.DeleteEventConsumer(ctx, &v1.DeleteEventConsumerRequest{Name: name}))
 	s.check(c.Close())
 	s.check(s.api.RevokeToken(ctx, &v1.RevokeTokenRequest{Name: name}))
-	s.must(s.api.DeleteTenant(ctx, &v1.DeleteTenantRequest{Name: setting}))
-	s.must(s.api.DeleteQueue(ctx, &v1.DeleteQueueRequest{Name: setting}))
+	s.must(s.api.DeleteTenant(ctx, &v1.DeleteTenantRequest{Name: name}))
+	s.must(s.api.DeleteQueue(ctx, &v1.DeleteQueueRequest{Name: name}))
 	s.advance(end.Sub(s.now))
 }
 
 // runJobs runs every kind of job in two tenants. The week's tenant will be deleted, but only retention cleans up the permanent one.
-func (s *server) runJobs(c *client.Client, name, setting string) {
-	ctx, tenants, queues := s.t.Context(), []string{setting, permanent}, []string{setting}
+func (s *server) runJobs(c *client.Client, name string) {
+	ctx, tenants, queues := s.t.Context(), []string{name, permanent}, []string{name}
 	for i := range adHocQueues {
 		adHoc := fmt.Sprint(name, "-", i)
 		queues = append(queues, adHoc)
 		s.must(c.Create(ctx, client.Job{Tenant: adHoc, Queue: adHoc}))
 	}
-	s.must(c.CreatePauseRule(ctx, &v1.CreatePauseRuleRequest{Rule: &v1.PauseRule{Id: setting, Label: []string{"week=" + name}}}))
+	s.must(c.CreatePauseRule(ctx, &v1.CreatePauseRuleRequest{Rule: &v1.PauseRule{Id: name, Label: []string{"week=" + name}}}))
 	for _, tenant := range tenants {
 		for _, job := range everyKind(name) {
 			if job.ID != "" {
@@ -155,7 +148,7 @@ func (s *server) runJobs(c *client.Client, name, setting string) {
 			s.must(c.Create(ctx, job))
 		}
 	}
-	s.must(c.DeletePauseRule(ctx, &v1.DeletePauseRuleRequest{Id: setting}))
+	s.must(c.DeletePauseRule(ctx, &v1.DeletePauseRuleRequest{Id: name}))
 	defer s.startWorker(c, name, queues...)()
 	s.advance(time.Minute)
 	s.advance(time.Minute)

@@ -128,7 +128,8 @@ func uncovered(total *Report) (problems []string) {
 	fields := (&storagev1.Command{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		field := fields.Get(i)
-		isScripted := slices.Contains([]string{"undelete_jobs", "journal_writes", "signal"}, string(field.Name())) // see undelete_test.go, journals_test.go
+		// See undelete_test.go, journals_test.go and forget_settings_test.go.
+		isScripted := slices.Contains([]string{"undelete_jobs", "journal_writes", "signal", "forget_settings"}, string(field.Name()))
 		if field.Message() != nil && !isScripted && total.commands[field.Number()] == 0 {
 			problems = append(problems, fmt.Sprintf("no shard accepted the command %s: make a simulated client or leader issue it", field.Name()))
 		}

@@ -15,6 +15,8 @@ type settings struct {
 	nowMS  int64
 	queues map[string]*storagev1.QueueSettings
 	tenant *tenantSettings
+	// forgottenMS is the latest deletion of a setting that has left no row.
+	forgottenMS int64
 }
 
 type tenantSettings struct {
@@ -25,7 +27,7 @@ type tenantSettings struct {
 }
 
 func newSettings(r fsm.Reader, nowMS int64) *settings {
-	return &settings{rows: r, nowMS: nowMS, queues: map[string]*storagev1.QueueSettings{}}
+	return &settings{rows: r, nowMS: nowMS, queues: map[string]*storagev1.QueueSettings{}, forgottenMS: fsm.ReadMeta(r).GetSettingsForgottenMs()}
 }
 
 func (s *settings) ofQueue(name string) *storagev1.QueueSettings {
@@ -57,7 +59,7 @@ func (s *settings) isPaused(j fsm.JobRow, queue string) bool {
 // The end of a pause is not stored, so it is the last change to anything that can pause it.
 func (s *settings) unpausedSinceMS(j fsm.JobRow, queue string) int64 {
 	q, t := s.ofQueue(queue), s.ofTenant(j.Tenant)
-	sinceMS := max(j.Job.CreatedMs, j.Job.UpdatedMs, q.GetUpdatedMs(), t.row.GetUpdatedMs(), t.rulesChangedMS)
+	sinceMS := max(j.Job.CreatedMs, j.Job.UpdatedMs, q.GetUpdatedMs(), t.row.GetUpdatedMs(), t.rulesChangedMS, s.forgottenMS)
 	for _, p := range [...]*storagev1.Pause{q.GetPause(), t.row.GetPause()} {
 		if p.GetUntilMs() <= s.nowMS {
 			sinceMS = max(sinceMS, p.GetUntilMs())
@@ -73,7 +75,9 @@ func (s *settings) retainedFromMS(j fsm.JobRow, meta *storagev1.Meta, minRetenti
 	template, q, t := j.Job.Template, s.ofQueue(j.Queue()), s.ofTenant(j.Tenant).row
 	var changedMS int64
 	if template.GetRetentionMs() == 0 {
-		changedMS = q.GetUpdatedMs()
+		if changedMS = q.GetUpdatedMs(); q == nil {
+			changedMS = s.forgottenMS
+		}
 		if q.GetRetentionMs() == 0 {
 			changedMS = max(changedMS, t.GetUpdatedMs())
 		}

@@ -125,9 +125,16 @@ func (p *Etcd) planRestore(ctx context.Context, applied []Setting) ([]settingCha
 			stored[key] = s
 		}
 	}
+	floor, _, err := readSettingsFloor(ctx, p)
+	if err != nil {
+		return nil, err
+	}
 	var changes []settingChange
 	for _, s := range applied {
 		key := settingPrefix(s.Kind()) + s.Name()
+		if revisions[key] == 0 && s.Version() <= floor && !s.Deleted() {
+			continue // the replica has missed a deletion whose tombstone is gone
+		}
 		next, changed := reconcile(stored[key], s)
 		if !changed {
 			continue

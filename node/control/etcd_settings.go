@@ -30,7 +30,11 @@ func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Sett
 		if err != nil {
 			return Setting{}, err
 		}
-		next, err := successor(stored, revision != 0, s, expected)
+		floor, floorRevision, err := readSettingsFloor(ctx, p)
+		if err != nil {
+			return Setting{}, err
+		}
+		next, err := successor(stored, revision != 0, s, expected, floor)
 		if err != nil {
 			return Setting{}, err
 		}
@@ -44,7 +48,8 @@ func (p *Etcd) putSetting(ctx context.Context, s Setting, expected uint64) (Sett
 			return Setting{}, fmt.Errorf("encode: %w", err)
 		}
 		response, err := p.client().Txn(ctx).
-			If(clientv3.Compare(clientv3.ModRevision(key), "=", revision)).
+			If(clientv3.Compare(clientv3.ModRevision(key), "=", revision),
+				clientv3.Compare(clientv3.ModRevision(keyRecords+settingsFloorRecord), "=", floorRevision)).
 			Then(clientv3.OpPut(key, string(value))).Commit()
 		if err != nil {
 			return Setting{}, unavailable(err)
@@ -124,5 +129,5 @@ func (p *Etcd) WatchSettings(ctx context.Context, fn func(Setting)) error {
 		}
 		return err
 	}
-	return p.follow(ctx, keySettings, notify, removedByHand)
+	return p.follow(ctx, keySettings, notify, func(string) error { return nil }) // the removal of a tombstone changes nothing
 }

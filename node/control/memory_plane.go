@@ -283,7 +283,11 @@ func (p *MemoryPlane) putLocked(ctx context.Context, s Setting, expected uint64)
 	}
 	all := p.m.settings[s.Kind()]
 	stored, ok := all[s.Name()]
-	next, err := successor(stored, ok, s, expected)
+	floor, err := decodeSettingsFloor(p.m.recordLocked(settingsFloorRecord))
+	if err != nil {
+		return Setting{}, err
+	}
+	next, err := successor(stored, ok, s, expected, floor)
 	if err != nil {
 		return Setting{}, err
 	}

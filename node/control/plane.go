@@ -43,8 +43,7 @@ const (
 	MaxShards = Slots
 	// MaxSettings limits the number of queues, of tenants and of pause rules, not counting deleted ones.
 	MaxSettings = 20_000
-	// maxSettingNames limits each kind together with its tombstones. Those cannot be removed here, because every shard keeps its own
-	// in memory, and would ignore a re-creation whose version started again at 1.
+	// maxSettingNames limits each kind together with its tombstones, which every shard keeps in memory.
 	maxSettingNames = 200_000
 	// shardsPerTxn keeps a nested leader transaction below etcd's limit of 128 operations.
 	shardsPerTxn = 60
@@ -140,7 +139,7 @@ type Plane interface {
 	// its new version. A name's version only increases, even across deletion: to delete a setting, put it with Deleted
 	// set, and it remains as a tombstone. Errors: *VersionError, ErrTooMany, ErrUnavailable.
 	PutSetting(ctx context.Context, s Setting, expected uint64) (Setting, error)
-	// GetSetting reads one setting; ok is false if it never existed. A deleted setting is returned with Deleted set.
+	// GetSetting reads one setting; ok is false if there is none. A tombstone is returned with Deleted set.
 	GetSetting(ctx context.Context, kind SettingKind, name string) (s Setting, ok bool, err error)
 	// ListSettings reads all settings of a kind, sorted by name. It includes deleted ones, because shards must learn
 	// of deletions.

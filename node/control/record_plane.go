@@ -20,6 +20,8 @@ const (
 	SealHoldRecord = "seal-hold"
 	// registryRecord is the Registry of a cluster that was restored onto several nodes.
 	registryRecord = "registry"
+	// settingsFloorRecord is a version, in decimal, that every setting created from now on exceeds.
+	settingsFloorRecord = "settings-floor"
 	// ArchiveRecord says which continuous archive the cluster writes to. Its value is an ArchiveTarget.
 	ArchiveRecord = "archive"
 )

@@ -11,7 +11,7 @@ import (
 
 // successor returns the value to store when s is put with an expected version. stored is the current value, if ok is
 // true. Both Plane implementations call it, so the version rule is defined only here.
-func successor(stored Setting, ok bool, s Setting, expected uint64) (Setting, error) {
+func successor(stored Setting, ok bool, s Setting, expected, floor uint64) (Setting, error) {
 	var last, current uint64
 	if ok {
 		last = stored.Version()
@@ -24,6 +24,9 @@ func successor(stored Setting, ok bool, s Setting, expected uint64) (Setting, er
 	}
 	if current == 0 && s.Deleted() {
 		return Setting{}, fmt.Errorf("put %s %q: cannot delete a setting that does not exist", s.Kind(), s.Name())
+	}
+	if current == 0 {
+		last = max(last, floor) // the name may have had a tombstone that is gone
 	}
 	next := s.clone()
 	next.setVersion(last + 1)

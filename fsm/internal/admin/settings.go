@@ -42,6 +42,9 @@ func (w *SettingsWriter) PutQueue(q *storagev1.QueueSettings) result.Result {
 		return result.Result{Refusal: r}
 	}
 	old := w.Settings.Queues[q.Name]
+	if old == nil && w.mayBeForgotten(q.Version) {
+		return refuseForgotten(q.Deleted)
+	}
 	if old != nil && old.Version >= q.Version {
 		return result.Result{}
 	}
@@ -59,6 +62,9 @@ func (w *SettingsWriter) PutTenant(t *storagev1.TenantSettings) result.Result {
 		return result.Result{Refusal: r}
 	}
 	old := w.Settings.Tenants[t.Name]
+	if old == nil && w.mayBeForgotten(t.Version) {
+		return refuseForgotten(t.Deleted)
+	}
 	if old != nil && old.Version >= t.Version {
 		return result.Result{}
 	}
@@ -71,7 +77,7 @@ func (w *SettingsWriter) PutTenant(t *storagev1.TenantSettings) result.Result {
 }
 
 // PutPauseRule stores a rule unless a newer version is stored. A deleted rule stays as
-// a tombstone, so that an older version cannot bring it back.
+// a tombstone until Forget, so that an older version cannot bring it back.
 func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
 	switch {
 	case r.Id == "" || !bound.IsName(r.Id):
@@ -92,6 +98,9 @@ func (w *SettingsWriter) PutPauseRule(r *storagev1.PauseRule) result.Result {
 		return result.Result{Refusal: refusal}
 	}
 	old := w.Settings.Rules[r.Id]
+	if old == nil && w.mayBeForgotten(r.Version) {
+		return refuseForgotten(r.Deleted)
+	}
 	if old.GetVersion() >= r.Version {
 		return result.Result{}
 	}

@@ -117,3 +117,6 @@ const TimerPickLevel = 4
 
 // JournalLevel is the level from which an execution can have a journal of durable steps, signals and children.
 const JournalLevel = 4
+
+// ForgetSettingsLevel is the level from which the tombstones of settings can be removed.
+const ForgetSettingsLevel = 4

@@ -326,6 +326,7 @@ func (p *Partition) combineMeta(t *target) error {
 			addLifetimeCounters(m, s.meta)
 		}
 	}
+	m.SettingsFloor, m.SettingsForgottenMs = p.settingsFloor()
 	m.EventTrimmedMs = m.ClockMs
 	return nil
 }

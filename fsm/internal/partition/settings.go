@@ -26,6 +26,8 @@ type settingRow struct {
 	tenant *storagev1.TenantSettings
 	// copies counts the sources that have this version.
 	copies int
+	// deleted marks a tombstone, and supersedes means that a source has an older version.
+	deleted, supersedes bool
 }
 
 func decodeSettingRow(key, value []byte) (*settingRow, error) {
@@ -34,6 +36,7 @@ func decodeSettingRow(key, value []byte) (*settingRow, error) {
 	if !ok || !bytes.Equal(key, keys.Settings(row.pause.Scope, row.pause.Name)) {
 		return nil, keys.Corrupt(key)
 	}
+	row.deleted = s.Queue.GetDeleted() || s.Tenant.GetDeleted() || s.Rule.GetDeleted()
 	return row, nil
 }
 
@@ -62,9 +65,13 @@ func (p *Partition) addSetting(s *source, key, value []byte) error {
 
 func (p *Partition) keepNewest(row *settingRow) {
 	switch old := p.settings[string(row.key)]; {
-	case old == nil, row.pause.Version > old.pause.Version:
+	case old == nil:
+		p.settings[string(row.key)] = row
+	case row.pause.Version > old.pause.Version:
+		row.supersedes = old.supersedes || old.copies > 0
 		p.settings[string(row.key)] = row
 	case row.pause.Version < old.pause.Version:
+		old.supersedes = old.supersedes || row.copies > 0
 	case row.over && !old.over:
 		row.copies += old.copies
 		p.settings[string(row.key)] = row
@@ -73,9 +80,23 @@ func (p *Partition) keepNewest(row *settingRow) {
 	}
 }
 
+// settingsFloor combines what the sources remember of their removed tombstones.
+func (p *Partition) settingsFloor() (version uint64, forgottenMS int64) {
+	for _, s := range p.sources {
+		version, forgottenMS = max(version, s.meta.SettingsFloor), max(forgottenMS, s.meta.SettingsForgottenMs)
+	}
+	return version, forgottenMS
+}
+
+// sortedSettings leaves out the tombstones that a source has already removed. That source may have accepted new jobs under a
+// deleted tenant's name, which the tombstone would delete.
 func (p *Partition) sortedSettings() (rows []*settingRow) {
+	floor, _ := p.settingsFloor()
 	for _, key := range slices.Sorted(maps.Keys(p.settings)) {
-		rows = append(rows, p.settings[key])
+		row := p.settings[key]
+		if isForgotten := row.deleted && !row.supersedes && row.copies < len(p.sources) && row.pause.Version <= floor; !isForgotten {
+			rows = append(rows, row)
+		}
 	}
 	return rows
 }

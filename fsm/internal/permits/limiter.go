@@ -158,6 +158,17 @@ func (lim *Limiter) putPermits(n limitName, p *storagev1.Permits) {
 	lim.used[n] = true
 }
 
+// Forget removes the permits and grants of a deleted queue or tenant.
+func (lim *Limiter) Forget(of storagev1.LimitOf, name string) {
+	lim.Tx.Delete(keys.Grants(of, name))
+	if n := (limitName{of, name}); lim.shares[n] != nil {
+		delete(lim.shares, n)
+		delete(lim.used, n)
+		lim.Tx.Delete(keys.Permits(of, name))
+		lim.Tx.Effects.SettingsChanged = true // the dispatcher drops its copy
+	}
+}
+
 // Save writes the permits that the entry has changed, each once.
 func (lim *Limiter) Save() {
 	if len(lim.used) == 0 {

@@ -106,6 +106,18 @@ func (c *Cache) Put(name string, s Row) {
 	}
 }
 
+// Forget removes a tombstone. A queue must never have had exact_key_limits.
+func (c *Cache) Forget(of byte, name string) {
+	switch of {
+	case keys.ScopeQueue:
+		delete(c.Queues, name)
+	case keys.ScopeTenant:
+		delete(c.Tenants, name)
+	default:
+		delete(c.Rules, name)
+	}
+}
+
 // PutCopy caches a copy of a row that shares no memory with the log entry, and returns
 // the row's key and value.
 func (c *Cache) PutCopy(s Row) (key, value []byte) {

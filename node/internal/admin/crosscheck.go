@@ -65,7 +65,7 @@ func (c *CrossChecker) checkSettings(ctx context.Context, shard uint32) (desired
 				return nil, nil, err
 			}
 		}
-		applied, err := c.appliedSettings(ctx, shard)
+		applied, floor, err := c.appliedSettings(ctx, shard)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -79,7 +79,9 @@ func (c *CrossChecker) checkSettings(ctx context.Context, shard uint32) (desired
 			}
 		}
 		maps.DeleteFunc(stuck, func(key string, first control.Setting) bool {
-			return sameSetting(applied[key], desired[key]) || !sameSetting(applied[key], first)
+			// Shards remove a tombstone before the control plane does.
+			isForgotten := applied[key].Kind() == 0 && desired[key].Deleted() && desired[key].Version() <= floor
+			return isForgotten || sameSetting(applied[key], desired[key]) || !sameSetting(applied[key], first)
 		})
 		if len(stuck) == 0 {
 			break
@@ -124,14 +126,14 @@ func (s settings) add(one control.Setting) {
 	}
 }
 
-func (c *CrossChecker) appliedSettings(ctx context.Context, shard uint32) (applied settings, err error) {
+func (c *CrossChecker) appliedSettings(ctx context.Context, shard uint32) (applied settings, floor uint64, err error) {
 	err = c.view(ctx, shard, func(r fsm.Reader) {
-		applied = settings{}
+		applied, floor = settings{}, fsm.ReadMeta(r).GetSettingsFloor()
 		fsm.ScanQueues(r, func(q *storagev1.QueueSettings) { applied.add(control.Setting{Queue: q}) })
 		fsm.ScanTenants(r, func(t *storagev1.TenantSettings) { applied.add(control.Setting{Tenant: t}) })
 		fsm.ScanPauseRules(r, func(rule *storagev1.PauseRule) { applied.add(control.Setting{Rule: rule}) })
 	})
-	return applied, err
+	return applied, floor, err
 }
 
 func (c *CrossChecker) desiredSettings(ctx context.Context) (settings, error) {

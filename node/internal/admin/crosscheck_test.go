@@ -156,3 +156,14 @@ func TestUnreadableSettingsLeaveAVerificationIncomplete(t *testing.T) {
 type undecodable struct{}
 
 func (undecodable) MarshalVT() ([]byte, error) { return []byte{0xFF}, nil }
+
+func TestAShardMayLackOnlyATombstoneThatItHasForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTwoShards(t)
+		c.putQueue(&storagev1.QueueSettings{})
+		c.putQueue(&storagev1.QueueSettings{Version: 1, Deleted: true})
+		c.want(backend.VerifyWrong, "the shard lacks")
+		c.set(1, fsm.MetaKey(), &storagev1.Meta{SettingsFloor: 2})
+		c.want(backend.VerifyOK, "")
+	})
+}

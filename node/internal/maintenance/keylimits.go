@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"maps"
 	"sync"
 
 	"github.com/carillon-scheduler/carillon/internal/query"
@@ -15,8 +16,9 @@ type KeyLimits struct {
 }
 
 type keyLimit struct {
-	version uint64
-	isSet   bool
+	version   uint64
+	updatedMS int64
+	isSet     bool
 }
 
 // Has reports whether a queue limits the concurrency or start rate of each fairness key, without exact_key_limits.
@@ -36,5 +38,12 @@ func (k *KeyLimits) update(q *storagev1.QueueSettings) {
 	if k.queues == nil {
 		k.queues = map[string]keyLimit{}
 	}
-	k.queues[q.Name] = keyLimit{q.Version, query.LimitsKeysPerShard(q)}
+	k.queues[q.Name] = keyLimit{q.Version, q.UpdatedMs, query.LimitsKeysPerShard(q)}
+}
+
+// prune drops the queues that have had no such limit since a time. They were kept only for their versions.
+func (k *KeyLimits) prune(sinceMS int64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	maps.DeleteFunc(k.queues, func(_ string, l keyLimit) bool { return !l.isSet && l.updatedMS <= sinceMS })
 }

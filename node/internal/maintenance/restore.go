@@ -20,8 +20,10 @@ import (
 
 // restorablePlane is a control plane that keeps its data apart from the shards. The one in memory cannot lose any.
 type restorablePlane interface {
+	control.RecordPlane
 	RestoreMap(ctx context.Context, m *control.Map, store string) (bool, error)
 	RestoreSettings(ctx context.Context, applied []control.Setting) ([]control.RestoredSetting, error)
+	ReissueSetting(ctx context.Context, s control.Setting, floor uint64) (bool, error)
 }
 
 // shardViewer calls fn with the rows of a local replica.
@@ -88,11 +90,11 @@ func restoreSettings(ctx context.Context, plane control.Plane, view shardViewer,
 	if !ok {
 		return nil
 	}
-	applied, err := newestSettings(view, shards)
+	applied, err := readSettings(view, shards)
 	if err != nil {
 		return err
 	}
-	restored, err := restorable.RestoreSettings(ctx, applied)
+	restored, err := restorable.RestoreSettings(ctx, slices.Collect(maps.Values(applied.newest)))
 	for _, r := range restored {
 		if r.Replaced != 0 {
 			logger.Warn("the control plane and the shards disagreed about a setting; check its value",
@@ -102,31 +104,52 @@ func restoreSettings(ctx context.Context, plane control.Plane, view shardViewer,
 	if len(restored) > 0 {
 		logger.Warn("restored settings that the control plane had lost", "count", len(restored))
 	}
-	return err
+	if err != nil || applied.floor == 0 {
+		return err
+	}
+	return control.RaiseSettingsFloor(ctx, restorable, applied.floor) // last, because it stops the restore of older settings
 }
 
-// newestSettings returns the highest version of each setting in the shards. Deleted ones count: their versions must not be reused.
-func newestSettings(view shardViewer, shards []uint32) ([]control.Setting, error) {
-	type key struct {
-		kind control.SettingKind
-		name string
-	}
-	newest := map[key]control.Setting{}
+type settingName struct {
+	kind control.SettingKind
+	name string
+}
+
+func nameOf(s control.Setting) settingName { return settingName{s.Kind(), s.Name()} }
+
+// appliedSettings has the highest version of each setting in some shards, and their highest floor. Deleted settings count: their
+// versions must not be reused.
+type appliedSettings struct {
+	newest map[settingName]control.Setting
+	floor  uint64
+}
+
+func newAppliedSettings() *appliedSettings {
+	return &appliedSettings{newest: map[settingName]control.Setting{}}
+}
+
+func (a *appliedSettings) add(r fsm.Reader) {
 	keep := func(s control.Setting) {
-		if k := (key{s.Kind(), s.Name()}); s.Version() > newest[k].Version() {
-			newest[k] = s
+		if s.Version() > a.newest[nameOf(s)].Version() {
+			a.newest[nameOf(s)] = s
 		}
 	}
+	fsm.ScanQueues(r, func(q *storagev1.QueueSettings) { keep(control.Setting{Queue: q}) })
+	fsm.ScanTenants(r, func(t *storagev1.TenantSettings) { keep(control.Setting{Tenant: t}) })
+	fsm.ScanPauseRules(r, func(rule *storagev1.PauseRule) { keep(control.Setting{Rule: rule}) })
+	a.floor = max(a.floor, fsm.ReadMeta(r).GetSettingsFloor())
+}
+
+func readSettings(view shardViewer, shards []uint32) (*appliedSettings, error) {
+	applied := newAppliedSettings()
 	for _, shard := range shards {
 		err := view(shard, func(r fsm.Reader) error {
-			fsm.ScanQueues(r, func(q *storagev1.QueueSettings) { keep(control.Setting{Queue: q}) })
-			fsm.ScanTenants(r, func(t *storagev1.TenantSettings) { keep(control.Setting{Tenant: t}) })
-			fsm.ScanPauseRules(r, func(rule *storagev1.PauseRule) { keep(control.Setting{Rule: rule}) })
+			applied.add(r)
 			return nil
 		})
 		if err != nil {
 			return nil, fmt.Errorf("read settings of shard %d: %w", shard, err)
 		}
 	}
-	return slices.Collect(maps.Values(newest)), nil
+	return applied, nil
 }

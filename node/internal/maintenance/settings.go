@@ -95,6 +95,12 @@ func (s *Settings) markAllStale() {
 	s.wake.Notify()
 }
 
+func (s *Settings) leads(shard uint32) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.led[shard]
+}
+
 // SteppedDown records that this node no longer leads shard.
 func (s *Settings) SteppedDown(shard uint32) {
 	s.mu.Lock()
@@ -143,14 +149,10 @@ func (s *Settings) catchUp(ctx context.Context) error {
 		s.markStale(shards)
 		return err
 	}
-	var all []control.Setting
-	for _, kind := range control.SettingKinds {
-		list, err := s.plane.ListSettings(ctx, kind)
-		if err != nil {
-			s.markStale(shards)
-			return err
-		}
-		all = append(all, list...)
+	all, err := s.listAll(ctx)
+	if err != nil {
+		s.markStale(shards)
+		return err
 	}
 	var errs []error
 	for _, id := range shards {
@@ -160,6 +162,18 @@ func (s *Settings) catchUp(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// listAll returns the settings of every kind, including tombstones.
+func (s *Settings) listAll(ctx context.Context) (all []control.Setting, _ error) {
+	for _, kind := range control.SettingKinds {
+		list, err := s.plane.ListSettings(ctx, kind)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, list...)
+	}
+	return all, nil
 }
 
 // restoreFromNewlyLed checks that the control plane is not behind the shards that this node has begun to lead. A new leader has
@@ -181,9 +195,16 @@ func (s *Settings) restoreFromNewlyLed(ctx context.Context) error {
 // update proposes to a shard those settings that are newer than the shard's own.
 func (s *Settings) update(ctx context.Context, shardID uint32, all []control.Setting) error {
 	var cmds []shard.Command
+	var floor uint64
+	var belowFloor []control.Setting
 	err := s.view(shardID, func(r fsm.Reader) error {
+		floor = fsm.ReadMeta(r).GetSettingsFloor()
 		for _, one := range all {
-			if one.Version() > versionIn(r, one) {
+			switch applied := versionIn(r, one); {
+			case !isMissing(one, applied, floor):
+			case applied == 0 && one.Version() <= floor:
+				belowFloor = append(belowFloor, one)
+			default:
 				cmds = append(cmds, shard.Command{Shard: shardID, Command: putCommand(one)})
 			}
 		}
@@ -203,6 +224,32 @@ func (s *Settings) update(ctx context.Context, shardID uint32, all []control.Set
 			}
 		}
 		cmds = cmds[len(part):]
+	}
+	return s.reissue(ctx, belowFloor, floor)
+}
+
+// isMissing reports whether a shard still needs a setting, given the version that it has applied and its floor.
+func isMissing(one control.Setting, applied, floor uint64) bool {
+	isForgotten := one.Deleted() && applied == 0 && one.Version() <= floor
+	return one.Version() > applied && !isForgotten
+}
+
+// reissue gives settings a version above a shard's floor, so that the shard accepts them when the watch reports the change. They
+// were written while a recovered control plane lacked the floor.
+func (s *Settings) reissue(ctx context.Context, settings []control.Setting, floor uint64) error {
+	plane, ok := s.plane.(restorablePlane)
+	if !ok {
+		return nil
+	}
+	for _, one := range settings {
+		isReissued, err := plane.ReissueSetting(ctx, one, floor)
+		if err != nil {
+			return err
+		}
+		if isReissued {
+			s.logger.Warn("the control plane had a setting that the shards may have deleted; check that it should exist",
+				"kind", one.Kind().String(), "name", one.Name())
+		}
 	}
 	return nil
 }

@@ -61,6 +61,7 @@ var kinds = []kind{
 	},
 	{keys: []string{"/split"}, write: (*restoration).finishLastSplit, leftOut: "a running split is completed or given up"},
 	{keys: []string{"/cluster", "/map"}, leftOut: "they travel with the shards, and a restore creates a new cluster"},
+	{keys: []string{"/records/settings-floor"}, leftOut: "the shards have it, and their leaders write it back"},
 	{keys: []string{"/s/", "/a/", "/records/registry"}, leftOut: "the recovered shards are placed again"},
 	{keys: []string{"/n/", "/alloc/node"}, leftOut: "nodes register again, and a failover records the abandoned ones as gone"},
 	{keys: []string{"/live/", "/l/", "/ctl", "/records/seal-hold"}, leftOut: "leases end with their holders"},

@@ -58,6 +58,8 @@ type Work struct {
 	Expander, Tasks interface{ Idle() bool }
 	// Housekeeper applies retention at the end of an advance.
 	Housekeeper interface{ RemoveExpired(context.Context) error }
+	// Tombstones does the same for deleted settings.
+	Tombstones interface{ RemoveExpired(context.Context) }
 	// Permits requests permits for throttled executions once. It returns nil if no execution is throttled.
 	Permits interface {
 		Ask(context.Context) *dispatch.Asking

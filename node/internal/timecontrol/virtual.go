@@ -181,6 +181,7 @@ func (v *Virtual) advanceToGoal(ctx context.Context) error {
 			return err
 		}
 	}
+	v.Tombstones.RemoveExpired(ctx)
 	if err := v.Housekeeper.RemoveExpired(ctx); err != nil {
 		return err
 	}

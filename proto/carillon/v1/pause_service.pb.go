@@ -29,7 +29,7 @@ type PauseRule struct {
 	// The rule's id: 1 to 128 characters of [A-Za-z0-9._:@+{}-]. If it is omitted, the server generates one, and a retry
 	// creates a second rule.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The version, which starts at 1. Output only; must not be set in requests.
+	// The version, which is at least 1. Output only; must not be set in requests.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Pause only jobs of this tenant. Default: all tenants.
 	Tenant string `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`

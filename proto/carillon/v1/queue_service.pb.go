@@ -30,7 +30,7 @@ type Queue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 128 characters of [A-Za-z0-9._:@+{}-]. Required.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The version, which starts at 1 and increases by 1 with every change. Ignored in requests.
+	// The version, which is at least 1 and increases by 1 with every change. Ignored in requests.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Whether it is paused: its jobs do not fire and its executions are not delivered to workers. It reads as false once
 	// pause_until has passed.

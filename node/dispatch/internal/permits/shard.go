@@ -85,6 +85,8 @@ func addTo[K comparable](counts map[K]int, name K, by int) {
 func (sh *Shard) Load(s Stored) {
 	sh.limits = s.limits
 	clear(sh.missed)
+	// If a limit was created after s was read, another Load follows and restores its permits.
+	maps.DeleteFunc(sh.permits, func(n Name, _ *storagev1.Permits) bool { return s.limits[n] == nil && s.permits[n] == nil })
 	for name, p := range s.permits {
 		if sh.permits[name] == nil {
 			sh.permits[name] = p

@@ -203,11 +203,12 @@ type Command struct {
 	CancelSplit *CancelSplit `protobuf:"bytes,81,opt,name=cancel_split,json=cancelSplit,proto3" json:"cancel_split,omitempty"`
 	SealSplit   *SealSplit   `protobuf:"bytes,82,opt,name=seal_split,json=sealSplit,proto3" json:"seal_split,omitempty"`
 	// Level 4.
-	UndeleteJobs  *UndeleteJobs  `protobuf:"bytes,90,opt,name=undelete_jobs,json=undeleteJobs,proto3" json:"undelete_jobs,omitempty"`
-	JournalWrites *JournalWrites `protobuf:"bytes,91,opt,name=journal_writes,json=journalWrites,proto3" json:"journal_writes,omitempty"`
-	Signal        *Signal        `protobuf:"bytes,92,opt,name=signal,proto3" json:"signal,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UndeleteJobs   *UndeleteJobs   `protobuf:"bytes,90,opt,name=undelete_jobs,json=undeleteJobs,proto3" json:"undelete_jobs,omitempty"`
+	JournalWrites  *JournalWrites  `protobuf:"bytes,91,opt,name=journal_writes,json=journalWrites,proto3" json:"journal_writes,omitempty"`
+	Signal         *Signal         `protobuf:"bytes,92,opt,name=signal,proto3" json:"signal,omitempty"`
+	ForgetSettings *ForgetSettings `protobuf:"bytes,93,opt,name=forget_settings,json=forgetSettings,proto3" json:"forget_settings,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -527,6 +528,75 @@ func (x *Command) GetSignal() *Signal {
 	return nil
 }
 
+func (x *Command) GetForgetSettings() *ForgetSettings {
+	if x != nil {
+		return x.ForgetSettings
+	}
+	return nil
+}
+
+// ForgetSettings removes at most 250 tombstones of settings, with their permits and grants, and raises
+// Meta.settings_floor to their versions. A row that has another version is left alone.
+type ForgetSettings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Queues        []*QueueSettings       `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
+	Tenants       []*TenantSettings      `protobuf:"bytes,2,rep,name=tenants,proto3" json:"tenants,omitempty"`
+	Rules         []*PauseRule           `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetSettings) Reset() {
+	*x = ForgetSettings{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetSettings) ProtoMessage() {}
+
+func (x *ForgetSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetSettings.ProtoReflect.Descriptor instead.
+func (*ForgetSettings) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ForgetSettings) GetQueues() []*QueueSettings {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+func (x *ForgetSettings) GetTenants() []*TenantSettings {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+func (x *ForgetSettings) GetRules() []*PauseRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
 // PutAudit stores at most 250 audit records, either all of them or none. For a record that already exists, it sets the
 // outcome if there is none yet and raises the count. Nothing else ever changes, so the command can be repeated.
 type PutAudit struct {
@@ -538,7 +608,7 @@ type PutAudit struct {
 
 func (x *PutAudit) Reset() {
 	*x = PutAudit{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +620,7 @@ func (x *PutAudit) String() string {
 func (*PutAudit) ProtoMessage() {}
 
 func (x *PutAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[2]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +633,7 @@ func (x *PutAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutAudit.ProtoReflect.Descriptor instead.
 func (*PutAudit) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{2}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutAudit) GetRecords() []*AuditRecord {
@@ -584,7 +654,7 @@ type CountUsage struct {
 
 func (x *CountUsage) Reset() {
 	*x = CountUsage{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +666,7 @@ func (x *CountUsage) String() string {
 func (*CountUsage) ProtoMessage() {}
 
 func (x *CountUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[3]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +679,7 @@ func (x *CountUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountUsage.ProtoReflect.Descriptor instead.
 func (*CountUsage) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{3}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CountUsage) GetItems() []*UsageBefore {
@@ -634,7 +704,7 @@ type UsageBefore struct {
 
 func (x *UsageBefore) Reset() {
 	*x = UsageBefore{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +716,7 @@ func (x *UsageBefore) String() string {
 func (*UsageBefore) ProtoMessage() {}
 
 func (x *UsageBefore) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[4]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +729,7 @@ func (x *UsageBefore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageBefore.ProtoReflect.Descriptor instead.
 func (*UsageBefore) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{4}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *UsageBefore) GetTenant() string {
@@ -708,7 +778,7 @@ type SetPermits struct {
 
 func (x *SetPermits) Reset() {
 	*x = SetPermits{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +790,7 @@ func (x *SetPermits) String() string {
 func (*SetPermits) ProtoMessage() {}
 
 func (x *SetPermits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[5]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +803,7 @@ func (x *SetPermits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPermits.ProtoReflect.Descriptor instead.
 func (*SetPermits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{5}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SetPermits) GetItems() []*PermitItem {
@@ -761,7 +831,7 @@ type PermitItem struct {
 
 func (x *PermitItem) Reset() {
 	*x = PermitItem{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -773,7 +843,7 @@ func (x *PermitItem) String() string {
 func (*PermitItem) ProtoMessage() {}
 
 func (x *PermitItem) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[6]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -786,7 +856,7 @@ func (x *PermitItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitItem.ProtoReflect.Descriptor instead.
 func (*PermitItem) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{6}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PermitItem) GetOf() LimitOf {
@@ -849,7 +919,7 @@ type AskPermits struct {
 
 func (x *AskPermits) Reset() {
 	*x = AskPermits{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +931,7 @@ func (x *AskPermits) String() string {
 func (*AskPermits) ProtoMessage() {}
 
 func (x *AskPermits) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[7]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +944,7 @@ func (x *AskPermits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AskPermits.ProtoReflect.Descriptor instead.
 func (*AskPermits) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{7}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AskPermits) GetItems() []*AskItem {
@@ -904,7 +974,7 @@ type AskItem struct {
 
 func (x *AskItem) Reset() {
 	*x = AskItem{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +986,7 @@ func (x *AskItem) String() string {
 func (*AskItem) ProtoMessage() {}
 
 func (x *AskItem) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[8]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +999,7 @@ func (x *AskItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AskItem.ProtoReflect.Descriptor instead.
 func (*AskItem) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{8}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AskItem) GetOf() LimitOf {
@@ -1001,7 +1071,7 @@ type Want struct {
 
 func (x *Want) Reset() {
 	*x = Want{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1083,7 @@ func (x *Want) String() string {
 func (*Want) ProtoMessage() {}
 
 func (x *Want) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[9]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1096,7 @@ func (x *Want) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Want.ProtoReflect.Descriptor instead.
 func (*Want) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{9}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Want) GetShard() uint32 {
@@ -1093,7 +1163,7 @@ type PermitsTaken struct {
 
 func (x *PermitsTaken) Reset() {
 	*x = PermitsTaken{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1175,7 @@ func (x *PermitsTaken) String() string {
 func (*PermitsTaken) ProtoMessage() {}
 
 func (x *PermitsTaken) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[10]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1188,7 @@ func (x *PermitsTaken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermitsTaken.ProtoReflect.Descriptor instead.
 func (*PermitsTaken) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{10}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PermitsTaken) GetShard() uint32 {
@@ -1167,7 +1237,7 @@ type Expand struct {
 
 func (x *Expand) Reset() {
 	*x = Expand{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1249,7 @@ func (x *Expand) String() string {
 func (*Expand) ProtoMessage() {}
 
 func (x *Expand) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[11]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1262,7 @@ func (x *Expand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expand.ProtoReflect.Descriptor instead.
 func (*Expand) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{11}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Expand) GetItems() []*ExpandJob {
@@ -1225,7 +1295,7 @@ type ExpandJob struct {
 
 func (x *ExpandJob) Reset() {
 	*x = ExpandJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1307,7 @@ func (x *ExpandJob) String() string {
 func (*ExpandJob) ProtoMessage() {}
 
 func (x *ExpandJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[12]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1320,7 @@ func (x *ExpandJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpandJob.ProtoReflect.Descriptor instead.
 func (*ExpandJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{12}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExpandJob) GetTenant() string {
@@ -1336,7 +1406,7 @@ type SetZoneVersion struct {
 
 func (x *SetZoneVersion) Reset() {
 	*x = SetZoneVersion{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1418,7 @@ func (x *SetZoneVersion) String() string {
 func (*SetZoneVersion) ProtoMessage() {}
 
 func (x *SetZoneVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[13]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1431,7 @@ func (x *SetZoneVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetZoneVersion.ProtoReflect.Descriptor instead.
 func (*SetZoneVersion) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{13}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SetZoneVersion) GetVersion() string {
@@ -1389,7 +1459,7 @@ type LeaderStart struct {
 
 func (x *LeaderStart) Reset() {
 	*x = LeaderStart{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1471,7 @@ func (x *LeaderStart) String() string {
 func (*LeaderStart) ProtoMessage() {}
 
 func (x *LeaderStart) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[14]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1484,7 @@ func (x *LeaderStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderStart.ProtoReflect.Descriptor instead.
 func (*LeaderStart) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{14}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LeaderStart) GetTerm() uint64 {
@@ -1440,7 +1510,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1522,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[15]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1535,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{15}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -1485,7 +1555,7 @@ type CreateJobs struct {
 
 func (x *CreateJobs) Reset() {
 	*x = CreateJobs{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +1567,7 @@ func (x *CreateJobs) String() string {
 func (*CreateJobs) ProtoMessage() {}
 
 func (x *CreateJobs) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[16]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +1580,7 @@ func (x *CreateJobs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJobs.ProtoReflect.Descriptor instead.
 func (*CreateJobs) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{16}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CreateJobs) GetItems() []*CreateJob {
@@ -1573,7 +1643,7 @@ type CreateJob struct {
 
 func (x *CreateJob) Reset() {
 	*x = CreateJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1655,7 @@ func (x *CreateJob) String() string {
 func (*CreateJob) ProtoMessage() {}
 
 func (x *CreateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[17]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1668,7 @@ func (x *CreateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJob.ProtoReflect.Descriptor instead.
 func (*CreateJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{17}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CreateJob) GetTenant() string {
@@ -1820,7 +1890,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1902,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[18]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +1915,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{18}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UpdateJob) GetTenant() string {
@@ -2006,7 +2076,7 @@ type PutJob struct {
 
 func (x *PutJob) Reset() {
 	*x = PutJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2018,7 +2088,7 @@ func (x *PutJob) String() string {
 func (*PutJob) ProtoMessage() {}
 
 func (x *PutJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[19]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2031,7 +2101,7 @@ func (x *PutJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJob.ProtoReflect.Descriptor instead.
 func (*PutJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{19}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PutJob) GetJob() *CreateJob {
@@ -2085,7 +2155,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2167,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[20]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2180,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{20}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DeleteJob) GetTenant() string {
@@ -2171,7 +2241,7 @@ type TriggerJob struct {
 
 func (x *TriggerJob) Reset() {
 	*x = TriggerJob{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2253,7 @@ func (x *TriggerJob) String() string {
 func (*TriggerJob) ProtoMessage() {}
 
 func (x *TriggerJob) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[21]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2196,7 +2266,7 @@ func (x *TriggerJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerJob.ProtoReflect.Descriptor instead.
 func (*TriggerJob) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{21}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TriggerJob) GetTenant() string {
@@ -2255,7 +2325,7 @@ type Advance struct {
 
 func (x *Advance) Reset() {
 	*x = Advance{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2337,7 @@ func (x *Advance) String() string {
 func (*Advance) ProtoMessage() {}
 
 func (x *Advance) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[22]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2350,7 @@ func (x *Advance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Advance.ProtoReflect.Descriptor instead.
 func (*Advance) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{22}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Advance) GetLimit() uint32 {
@@ -2333,7 +2403,7 @@ type Demand struct {
 
 func (x *Demand) Reset() {
 	*x = Demand{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2345,7 +2415,7 @@ func (x *Demand) String() string {
 func (*Demand) ProtoMessage() {}
 
 func (x *Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[23]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2358,7 +2428,7 @@ func (x *Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Demand.ProtoReflect.Descriptor instead.
 func (*Demand) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{23}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Demand) GetClaimId() string {
@@ -2413,7 +2483,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2425,7 +2495,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[24]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2438,7 +2508,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{24}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Claim) GetClaimId() string {
@@ -2485,7 +2555,7 @@ type Heartbeats struct {
 
 func (x *Heartbeats) Reset() {
 	*x = Heartbeats{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2497,7 +2567,7 @@ func (x *Heartbeats) String() string {
 func (*Heartbeats) ProtoMessage() {}
 
 func (x *Heartbeats) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[25]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2510,7 +2580,7 @@ func (x *Heartbeats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeats.ProtoReflect.Descriptor instead.
 func (*Heartbeats) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{25}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Heartbeats) GetItems() []*Heartbeat {
@@ -2538,7 +2608,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2620,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[26]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2633,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{26}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Heartbeat) GetExecutionId() string {
@@ -2624,7 +2694,7 @@ type Completions struct {
 
 func (x *Completions) Reset() {
 	*x = Completions{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2706,7 @@ func (x *Completions) String() string {
 func (*Completions) ProtoMessage() {}
 
 func (x *Completions) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[27]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2719,7 @@ func (x *Completions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completions.ProtoReflect.Descriptor instead.
 func (*Completions) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{27}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Completions) GetItems() []*Completion {
@@ -2692,7 +2762,7 @@ type Completion struct {
 
 func (x *Completion) Reset() {
 	*x = Completion{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2774,7 @@ func (x *Completion) String() string {
 func (*Completion) ProtoMessage() {}
 
 func (x *Completion) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[28]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2787,7 @@ func (x *Completion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Completion.ProtoReflect.Descriptor instead.
 func (*Completion) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{28}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Completion) GetExecutionId() string {
@@ -2828,7 +2898,7 @@ type JournalWrites struct {
 
 func (x *JournalWrites) Reset() {
 	*x = JournalWrites{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2840,7 +2910,7 @@ func (x *JournalWrites) String() string {
 func (*JournalWrites) ProtoMessage() {}
 
 func (x *JournalWrites) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[29]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2853,7 +2923,7 @@ func (x *JournalWrites) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalWrites.ProtoReflect.Descriptor instead.
 func (*JournalWrites) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{29}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *JournalWrites) GetItems() []*JournalWrite {
@@ -2888,7 +2958,7 @@ type JournalWrite struct {
 
 func (x *JournalWrite) Reset() {
 	*x = JournalWrite{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +2970,7 @@ func (x *JournalWrite) String() string {
 func (*JournalWrite) ProtoMessage() {}
 
 func (x *JournalWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[30]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +2983,7 @@ func (x *JournalWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalWrite.ProtoReflect.Descriptor instead.
 func (*JournalWrite) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{30}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *JournalWrite) GetExecutionId() string {
@@ -3007,7 +3077,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +3089,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[31]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +3102,7 @@ func (x *Signal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signal.ProtoReflect.Descriptor instead.
 func (*Signal) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{31}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Signal) GetExecutionId() string {
@@ -3078,7 +3148,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3160,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3173,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelExecution) GetExecutionId() string {
@@ -3148,7 +3218,7 @@ type RetryExecution struct {
 
 func (x *RetryExecution) Reset() {
 	*x = RetryExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3230,7 @@ func (x *RetryExecution) String() string {
 func (*RetryExecution) ProtoMessage() {}
 
 func (x *RetryExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3243,7 @@ func (x *RetryExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecution.ProtoReflect.Descriptor instead.
 func (*RetryExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetryExecution) GetExecutionId() string {
@@ -3211,7 +3281,7 @@ type RequeueDead struct {
 
 func (x *RequeueDead) Reset() {
 	*x = RequeueDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3223,7 +3293,7 @@ func (x *RequeueDead) String() string {
 func (*RequeueDead) ProtoMessage() {}
 
 func (x *RequeueDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3236,7 +3306,7 @@ func (x *RequeueDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDead.ProtoReflect.Descriptor instead.
 func (*RequeueDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RequeueDead) GetExecutionIds() []string {
@@ -3273,7 +3343,7 @@ type PurgeDead struct {
 
 func (x *PurgeDead) Reset() {
 	*x = PurgeDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3355,7 @@ func (x *PurgeDead) String() string {
 func (*PurgeDead) ProtoMessage() {}
 
 func (x *PurgeDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3368,7 @@ func (x *PurgeDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDead.ProtoReflect.Descriptor instead.
 func (*PurgeDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *PurgeDead) GetExecutionIds() []string {
@@ -3340,7 +3410,7 @@ type StartTask struct {
 
 func (x *StartTask) Reset() {
 	*x = StartTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3352,7 +3422,7 @@ func (x *StartTask) String() string {
 func (*StartTask) ProtoMessage() {}
 
 func (x *StartTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3365,7 +3435,7 @@ func (x *StartTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTask.ProtoReflect.Descriptor instead.
 func (*StartTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StartTask) GetId() string {
@@ -3431,7 +3501,7 @@ type StepTask struct {
 
 func (x *StepTask) Reset() {
 	*x = StepTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3513,7 @@ func (x *StepTask) String() string {
 func (*StepTask) ProtoMessage() {}
 
 func (x *StepTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3526,7 @@ func (x *StepTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTask.ProtoReflect.Descriptor instead.
 func (*StepTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StepTask) GetId() string {
@@ -3520,7 +3590,7 @@ type StartBackfill struct {
 
 func (x *StartBackfill) Reset() {
 	*x = StartBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3532,7 +3602,7 @@ func (x *StartBackfill) String() string {
 func (*StartBackfill) ProtoMessage() {}
 
 func (x *StartBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3545,7 +3615,7 @@ func (x *StartBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartBackfill.ProtoReflect.Descriptor instead.
 func (*StartBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StartBackfill) GetTenant() string {
@@ -3644,7 +3714,7 @@ type CancelBackfill struct {
 
 func (x *CancelBackfill) Reset() {
 	*x = CancelBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3656,7 +3726,7 @@ func (x *CancelBackfill) String() string {
 func (*CancelBackfill) ProtoMessage() {}
 
 func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3669,7 +3739,7 @@ func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfill.ProtoReflect.Descriptor instead.
 func (*CancelBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CancelBackfill) GetTenant() string {
@@ -3706,7 +3776,7 @@ type Housekeep struct {
 
 func (x *Housekeep) Reset() {
 	*x = Housekeep{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3788,7 @@ func (x *Housekeep) String() string {
 func (*Housekeep) ProtoMessage() {}
 
 func (x *Housekeep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3801,7 @@ func (x *Housekeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Housekeep.ProtoReflect.Descriptor instead.
 func (*Housekeep) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Housekeep) GetLimit() uint32 {
@@ -3767,7 +3837,7 @@ type Verify struct {
 
 func (x *Verify) Reset() {
 	*x = Verify{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3779,7 +3849,7 @@ func (x *Verify) String() string {
 func (*Verify) ProtoMessage() {}
 
 func (x *Verify) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3792,7 +3862,7 @@ func (x *Verify) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verify.ProtoReflect.Descriptor instead.
 func (*Verify) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Verify) GetId() string {
@@ -3815,7 +3885,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\x9c\x14\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xea\x14\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -3874,7 +3944,12 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"seal_split\x18R \x01(\v2\x1e.carillon.storage.v1.SealSplitR\tsealSplit\x12F\n" +
 	"\rundelete_jobs\x18Z \x01(\v2!.carillon.storage.v1.UndeleteJobsR\fundeleteJobs\x12I\n" +
 	"\x0ejournal_writes\x18[ \x01(\v2\".carillon.storage.v1.JournalWritesR\rjournalWrites\x123\n" +
-	"\x06signal\x18\\ \x01(\v2\x1b.carillon.storage.v1.SignalR\x06signal\"F\n" +
+	"\x06signal\x18\\ \x01(\v2\x1b.carillon.storage.v1.SignalR\x06signal\x12L\n" +
+	"\x0fforget_settings\x18] \x01(\v2#.carillon.storage.v1.ForgetSettingsR\x0eforgetSettings\"\xc1\x01\n" +
+	"\x0eForgetSettings\x12:\n" +
+	"\x06queues\x18\x01 \x03(\v2\".carillon.storage.v1.QueueSettingsR\x06queues\x12=\n" +
+	"\atenants\x18\x02 \x03(\v2#.carillon.storage.v1.TenantSettingsR\atenants\x124\n" +
+	"\x05rules\x18\x03 \x03(\v2\x1e.carillon.storage.v1.PauseRuleR\x05rules\"F\n" +
 	"\bPutAudit\x12:\n" +
 	"\arecords\x18\x01 \x03(\v2 .carillon.storage.v1.AuditRecordR\arecords\"D\n" +
 	"\n" +
@@ -4175,163 +4250,168 @@ func file_carillon_storage_v1_commands_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_commands_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(LimitOf)(0),              // 0: carillon.storage.v1.LimitOf
 	(*Entry)(nil),             // 1: carillon.storage.v1.Entry
 	(*Command)(nil),           // 2: carillon.storage.v1.Command
-	(*PutAudit)(nil),          // 3: carillon.storage.v1.PutAudit
-	(*CountUsage)(nil),        // 4: carillon.storage.v1.CountUsage
-	(*UsageBefore)(nil),       // 5: carillon.storage.v1.UsageBefore
-	(*SetPermits)(nil),        // 6: carillon.storage.v1.SetPermits
-	(*PermitItem)(nil),        // 7: carillon.storage.v1.PermitItem
-	(*AskPermits)(nil),        // 8: carillon.storage.v1.AskPermits
-	(*AskItem)(nil),           // 9: carillon.storage.v1.AskItem
-	(*Want)(nil),              // 10: carillon.storage.v1.Want
-	(*PermitsTaken)(nil),      // 11: carillon.storage.v1.PermitsTaken
-	(*Expand)(nil),            // 12: carillon.storage.v1.Expand
-	(*ExpandJob)(nil),         // 13: carillon.storage.v1.ExpandJob
-	(*SetZoneVersion)(nil),    // 14: carillon.storage.v1.SetZoneVersion
-	(*LeaderStart)(nil),       // 15: carillon.storage.v1.LeaderStart
-	(*RaiseLevel)(nil),        // 16: carillon.storage.v1.RaiseLevel
-	(*CreateJobs)(nil),        // 17: carillon.storage.v1.CreateJobs
-	(*CreateJob)(nil),         // 18: carillon.storage.v1.CreateJob
-	(*UpdateJob)(nil),         // 19: carillon.storage.v1.UpdateJob
-	(*PutJob)(nil),            // 20: carillon.storage.v1.PutJob
-	(*DeleteJob)(nil),         // 21: carillon.storage.v1.DeleteJob
-	(*TriggerJob)(nil),        // 22: carillon.storage.v1.TriggerJob
-	(*Advance)(nil),           // 23: carillon.storage.v1.Advance
-	(*Demand)(nil),            // 24: carillon.storage.v1.Demand
-	(*Claim)(nil),             // 25: carillon.storage.v1.Claim
-	(*Heartbeats)(nil),        // 26: carillon.storage.v1.Heartbeats
-	(*Heartbeat)(nil),         // 27: carillon.storage.v1.Heartbeat
-	(*Completions)(nil),       // 28: carillon.storage.v1.Completions
-	(*Completion)(nil),        // 29: carillon.storage.v1.Completion
-	(*JournalWrites)(nil),     // 30: carillon.storage.v1.JournalWrites
-	(*JournalWrite)(nil),      // 31: carillon.storage.v1.JournalWrite
-	(*Signal)(nil),            // 32: carillon.storage.v1.Signal
-	(*CancelExecution)(nil),   // 33: carillon.storage.v1.CancelExecution
-	(*RetryExecution)(nil),    // 34: carillon.storage.v1.RetryExecution
-	(*RequeueDead)(nil),       // 35: carillon.storage.v1.RequeueDead
-	(*PurgeDead)(nil),         // 36: carillon.storage.v1.PurgeDead
-	(*StartTask)(nil),         // 37: carillon.storage.v1.StartTask
-	(*StepTask)(nil),          // 38: carillon.storage.v1.StepTask
-	(*StartBackfill)(nil),     // 39: carillon.storage.v1.StartBackfill
-	(*CancelBackfill)(nil),    // 40: carillon.storage.v1.CancelBackfill
-	(*Housekeep)(nil),         // 41: carillon.storage.v1.Housekeep
-	(*Verify)(nil),            // 42: carillon.storage.v1.Verify
-	(*QueueSettings)(nil),     // 43: carillon.storage.v1.QueueSettings
-	(*TenantSettings)(nil),    // 44: carillon.storage.v1.TenantSettings
-	(*PauseRule)(nil),         // 45: carillon.storage.v1.PauseRule
-	(*ReleaseQuarantine)(nil), // 46: carillon.storage.v1.ReleaseQuarantine
-	(*Repair)(nil),            // 47: carillon.storage.v1.Repair
-	(*BeginSplit)(nil),        // 48: carillon.storage.v1.BeginSplit
-	(*CancelSplit)(nil),       // 49: carillon.storage.v1.CancelSplit
-	(*SealSplit)(nil),         // 50: carillon.storage.v1.SealSplit
-	(*UndeleteJobs)(nil),      // 51: carillon.storage.v1.UndeleteJobs
-	(*AuditRecord)(nil),       // 52: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),           // 53: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 54: carillon.storage.v1.Schedule
-	(CatchUp)(0),              // 55: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),          // 56: carillon.storage.v1.KeyValue
-	(*Template)(nil),          // 57: carillon.storage.v1.Template
-	(Overlap)(0),              // 58: carillon.storage.v1.Overlap
-	(JobState)(0),             // 59: carillon.storage.v1.JobState
-	(*Pause)(nil),             // 60: carillon.storage.v1.Pause
-	(*LogLine)(nil),           // 61: carillon.storage.v1.LogLine
-	(Outcome)(0),              // 62: carillon.storage.v1.Outcome
-	(JournalKind)(0),          // 63: carillon.storage.v1.JournalKind
-	(*DeadLetterOrder)(nil),   // 64: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 65: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 66: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 67: carillon.storage.v1.Origin
+	(*ForgetSettings)(nil),    // 3: carillon.storage.v1.ForgetSettings
+	(*PutAudit)(nil),          // 4: carillon.storage.v1.PutAudit
+	(*CountUsage)(nil),        // 5: carillon.storage.v1.CountUsage
+	(*UsageBefore)(nil),       // 6: carillon.storage.v1.UsageBefore
+	(*SetPermits)(nil),        // 7: carillon.storage.v1.SetPermits
+	(*PermitItem)(nil),        // 8: carillon.storage.v1.PermitItem
+	(*AskPermits)(nil),        // 9: carillon.storage.v1.AskPermits
+	(*AskItem)(nil),           // 10: carillon.storage.v1.AskItem
+	(*Want)(nil),              // 11: carillon.storage.v1.Want
+	(*PermitsTaken)(nil),      // 12: carillon.storage.v1.PermitsTaken
+	(*Expand)(nil),            // 13: carillon.storage.v1.Expand
+	(*ExpandJob)(nil),         // 14: carillon.storage.v1.ExpandJob
+	(*SetZoneVersion)(nil),    // 15: carillon.storage.v1.SetZoneVersion
+	(*LeaderStart)(nil),       // 16: carillon.storage.v1.LeaderStart
+	(*RaiseLevel)(nil),        // 17: carillon.storage.v1.RaiseLevel
+	(*CreateJobs)(nil),        // 18: carillon.storage.v1.CreateJobs
+	(*CreateJob)(nil),         // 19: carillon.storage.v1.CreateJob
+	(*UpdateJob)(nil),         // 20: carillon.storage.v1.UpdateJob
+	(*PutJob)(nil),            // 21: carillon.storage.v1.PutJob
+	(*DeleteJob)(nil),         // 22: carillon.storage.v1.DeleteJob
+	(*TriggerJob)(nil),        // 23: carillon.storage.v1.TriggerJob
+	(*Advance)(nil),           // 24: carillon.storage.v1.Advance
+	(*Demand)(nil),            // 25: carillon.storage.v1.Demand
+	(*Claim)(nil),             // 26: carillon.storage.v1.Claim
+	(*Heartbeats)(nil),        // 27: carillon.storage.v1.Heartbeats
+	(*Heartbeat)(nil),         // 28: carillon.storage.v1.Heartbeat
+	(*Completions)(nil),       // 29: carillon.storage.v1.Completions
+	(*Completion)(nil),        // 30: carillon.storage.v1.Completion
+	(*JournalWrites)(nil),     // 31: carillon.storage.v1.JournalWrites
+	(*JournalWrite)(nil),      // 32: carillon.storage.v1.JournalWrite
+	(*Signal)(nil),            // 33: carillon.storage.v1.Signal
+	(*CancelExecution)(nil),   // 34: carillon.storage.v1.CancelExecution
+	(*RetryExecution)(nil),    // 35: carillon.storage.v1.RetryExecution
+	(*RequeueDead)(nil),       // 36: carillon.storage.v1.RequeueDead
+	(*PurgeDead)(nil),         // 37: carillon.storage.v1.PurgeDead
+	(*StartTask)(nil),         // 38: carillon.storage.v1.StartTask
+	(*StepTask)(nil),          // 39: carillon.storage.v1.StepTask
+	(*StartBackfill)(nil),     // 40: carillon.storage.v1.StartBackfill
+	(*CancelBackfill)(nil),    // 41: carillon.storage.v1.CancelBackfill
+	(*Housekeep)(nil),         // 42: carillon.storage.v1.Housekeep
+	(*Verify)(nil),            // 43: carillon.storage.v1.Verify
+	(*QueueSettings)(nil),     // 44: carillon.storage.v1.QueueSettings
+	(*TenantSettings)(nil),    // 45: carillon.storage.v1.TenantSettings
+	(*PauseRule)(nil),         // 46: carillon.storage.v1.PauseRule
+	(*ReleaseQuarantine)(nil), // 47: carillon.storage.v1.ReleaseQuarantine
+	(*Repair)(nil),            // 48: carillon.storage.v1.Repair
+	(*BeginSplit)(nil),        // 49: carillon.storage.v1.BeginSplit
+	(*CancelSplit)(nil),       // 50: carillon.storage.v1.CancelSplit
+	(*SealSplit)(nil),         // 51: carillon.storage.v1.SealSplit
+	(*UndeleteJobs)(nil),      // 52: carillon.storage.v1.UndeleteJobs
+	(*AuditRecord)(nil),       // 53: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 54: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 55: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 56: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 57: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 58: carillon.storage.v1.Template
+	(Overlap)(0),              // 59: carillon.storage.v1.Overlap
+	(JobState)(0),             // 60: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 61: carillon.storage.v1.Pause
+	(*LogLine)(nil),           // 62: carillon.storage.v1.LogLine
+	(Outcome)(0),              // 63: carillon.storage.v1.Outcome
+	(JournalKind)(0),          // 64: carillon.storage.v1.JournalKind
+	(*DeadLetterOrder)(nil),   // 65: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 66: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 67: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 68: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
-	15, // 1: carillon.storage.v1.Command.leader_start:type_name -> carillon.storage.v1.LeaderStart
-	17, // 2: carillon.storage.v1.Command.create_jobs:type_name -> carillon.storage.v1.CreateJobs
-	19, // 3: carillon.storage.v1.Command.update_job:type_name -> carillon.storage.v1.UpdateJob
-	21, // 4: carillon.storage.v1.Command.delete_job:type_name -> carillon.storage.v1.DeleteJob
-	22, // 5: carillon.storage.v1.Command.trigger_job:type_name -> carillon.storage.v1.TriggerJob
-	23, // 6: carillon.storage.v1.Command.advance:type_name -> carillon.storage.v1.Advance
-	25, // 7: carillon.storage.v1.Command.claim:type_name -> carillon.storage.v1.Claim
-	26, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
-	28, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
-	33, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
-	35, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
-	36, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
-	37, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
-	38, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
-	43, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
-	44, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
-	41, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
-	16, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
-	42, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
-	12, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
-	14, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
-	45, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
-	20, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
-	39, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
-	40, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
-	6,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
-	8,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
-	4,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
-	3,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
-	34, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
-	46, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
-	47, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
-	48, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
-	49, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
-	50, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
-	51, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
-	30, // 37: carillon.storage.v1.Command.journal_writes:type_name -> carillon.storage.v1.JournalWrites
-	32, // 38: carillon.storage.v1.Command.signal:type_name -> carillon.storage.v1.Signal
-	52, // 39: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	5,  // 40: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	7,  // 41: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 42: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	9,  // 43: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 44: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 45: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	11, // 46: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	13, // 47: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	53, // 48: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	18, // 49: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	54, // 50: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	55, // 51: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	56, // 52: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	57, // 53: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	58, // 54: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	53, // 55: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	54, // 56: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	55, // 57: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	56, // 58: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	57, // 59: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	59, // 60: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	58, // 61: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	53, // 62: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	60, // 63: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	18, // 64: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	24, // 65: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	27, // 66: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	61, // 67: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
-	29, // 68: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	62, // 69: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	61, // 70: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
-	31, // 71: carillon.storage.v1.JournalWrites.items:type_name -> carillon.storage.v1.JournalWrite
-	63, // 72: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
-	18, // 73: carillon.storage.v1.JournalWrite.child:type_name -> carillon.storage.v1.CreateJob
-	64, // 74: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	64, // 75: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	65, // 76: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	66, // 77: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	64, // 78: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	67, // 79: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	80, // [80:80] is the sub-list for method output_type
-	80, // [80:80] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	16, // 1: carillon.storage.v1.Command.leader_start:type_name -> carillon.storage.v1.LeaderStart
+	18, // 2: carillon.storage.v1.Command.create_jobs:type_name -> carillon.storage.v1.CreateJobs
+	20, // 3: carillon.storage.v1.Command.update_job:type_name -> carillon.storage.v1.UpdateJob
+	22, // 4: carillon.storage.v1.Command.delete_job:type_name -> carillon.storage.v1.DeleteJob
+	23, // 5: carillon.storage.v1.Command.trigger_job:type_name -> carillon.storage.v1.TriggerJob
+	24, // 6: carillon.storage.v1.Command.advance:type_name -> carillon.storage.v1.Advance
+	26, // 7: carillon.storage.v1.Command.claim:type_name -> carillon.storage.v1.Claim
+	27, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
+	29, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
+	34, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
+	36, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
+	37, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
+	38, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
+	39, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
+	44, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
+	45, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
+	42, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
+	17, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
+	43, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
+	13, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
+	15, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
+	46, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
+	21, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
+	40, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
+	41, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
+	7,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
+	9,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
+	5,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
+	4,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
+	35, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
+	47, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
+	48, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
+	49, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
+	50, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
+	51, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
+	52, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
+	31, // 37: carillon.storage.v1.Command.journal_writes:type_name -> carillon.storage.v1.JournalWrites
+	33, // 38: carillon.storage.v1.Command.signal:type_name -> carillon.storage.v1.Signal
+	3,  // 39: carillon.storage.v1.Command.forget_settings:type_name -> carillon.storage.v1.ForgetSettings
+	44, // 40: carillon.storage.v1.ForgetSettings.queues:type_name -> carillon.storage.v1.QueueSettings
+	45, // 41: carillon.storage.v1.ForgetSettings.tenants:type_name -> carillon.storage.v1.TenantSettings
+	46, // 42: carillon.storage.v1.ForgetSettings.rules:type_name -> carillon.storage.v1.PauseRule
+	53, // 43: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	6,  // 44: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	8,  // 45: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 46: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 47: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 48: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	11, // 49: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	12, // 50: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	14, // 51: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	54, // 52: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	19, // 53: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	55, // 54: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	56, // 55: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	57, // 56: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	58, // 57: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	59, // 58: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	54, // 59: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	55, // 60: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	56, // 61: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	57, // 62: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	58, // 63: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	60, // 64: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	59, // 65: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	54, // 66: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	61, // 67: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	19, // 68: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	25, // 69: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	28, // 70: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	62, // 71: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
+	30, // 72: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	63, // 73: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	62, // 74: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
+	32, // 75: carillon.storage.v1.JournalWrites.items:type_name -> carillon.storage.v1.JournalWrite
+	64, // 76: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
+	19, // 77: carillon.storage.v1.JournalWrite.child:type_name -> carillon.storage.v1.CreateJob
+	65, // 78: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	65, // 79: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	66, // 80: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	67, // 81: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	65, // 82: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	68, // 83: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	84, // [84:84] is the sub-list for method output_type
+	84, // [84:84] is the sub-list for method input_type
+	84, // [84:84] is the sub-list for extension type_name
+	84, // [84:84] is the sub-list for extension extendee
+	0,  // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -4351,7 +4431,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_commands_proto_rawDesc), len(file_carillon_storage_v1_commands_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4294,6 +4294,10 @@ type Meta struct {
 	// Level 4. Counters: the journal entries that handlers have added, and the signals that were accepted.
 	JournalEntriesTotal uint64 `protobuf:"varint,123,opt,name=journal_entries_total,json=journalEntriesTotal,proto3" json:"journal_entries_total,omitempty"`
 	SignalsTotal        uint64 `protobuf:"varint,124,opt,name=signals_total,json=signalsTotal,proto3" json:"signals_total,omitempty"`
+	// Level 4. The highest version and the latest deletion time of the settings whose tombstones were removed. A name that
+	// has no row is accepted only at a higher version.
+	SettingsFloor       uint64 `protobuf:"varint,125,opt,name=settings_floor,json=settingsFloor,proto3" json:"settings_floor,omitempty"`
+	SettingsForgottenMs int64  `protobuf:"varint,126,opt,name=settings_forgotten_ms,json=settingsForgottenMs,proto3" json:"settings_forgotten_ms,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -4751,6 +4755,20 @@ func (x *Meta) GetJournalEntriesTotal() uint64 {
 func (x *Meta) GetSignalsTotal() uint64 {
 	if x != nil {
 		return x.SignalsTotal
+	}
+	return 0
+}
+
+func (x *Meta) GetSettingsFloor() uint64 {
+	if x != nil {
+		return x.SettingsFloor
+	}
+	return 0
+}
+
+func (x *Meta) GetSettingsForgottenMs() int64 {
+	if x != nil {
+		return x.SettingsForgottenMs
 	}
 	return 0
 }
@@ -7584,7 +7602,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xb3\x11\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x8e\x12\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -7659,7 +7677,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x16recurring_index_cursor\x18y \x01(\fR\x14recurringIndexCursor\x12\x1c\n" +
 	"\tsuspended\x18z \x01(\x04R\tsuspended\x122\n" +
 	"\x15journal_entries_total\x18{ \x01(\x04R\x13journalEntriesTotal\x12#\n" +
-	"\rsignals_total\x18| \x01(\x04R\fsignalsTotal\"j\n" +
+	"\rsignals_total\x18| \x01(\x04R\fsignalsTotal\x12%\n" +
+	"\x0esettings_floor\x18} \x01(\x04R\rsettingsFloor\x122\n" +
+	"\x15settings_forgotten_ms\x18~ \x01(\x03R\x13settingsForgottenMs\"j\n" +
 	"\bDeferral\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
 	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +

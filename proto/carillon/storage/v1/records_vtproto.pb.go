@@ -919,6 +919,8 @@ func (m *Meta) CloneVT() *Meta {
 	r.Suspended = m.Suspended
 	r.JournalEntriesTotal = m.JournalEntriesTotal
 	r.SignalsTotal = m.SignalsTotal
+	r.SettingsFloor = m.SettingsFloor
+	r.SettingsForgottenMs = m.SettingsForgottenMs
 	if rhs := m.SkippedBy; rhs != nil {
 		tmpContainer := make([]uint64, len(rhs))
 		copy(tmpContainer, rhs)
@@ -4528,6 +4530,20 @@ func (m *Meta) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.SettingsForgottenMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SettingsForgottenMs))
+		i--
+		dAtA[i] = 0x7
+		i--
+		dAtA[i] = 0xf0
+	}
+	if m.SettingsFloor != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SettingsFloor))
+		i--
+		dAtA[i] = 0x7
+		i--
+		dAtA[i] = 0xe8
 	}
 	if m.SignalsTotal != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SignalsTotal))
@@ -8539,6 +8555,12 @@ func (m *Meta) SizeVT() (n int) {
 	}
 	if m.SignalsTotal != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.SignalsTotal))
+	}
+	if m.SettingsFloor != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.SettingsFloor))
+	}
+	if m.SettingsForgottenMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.SettingsForgottenMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -18945,6 +18967,44 @@ func (m *Meta) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.SignalsTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 125:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SettingsFloor", wireType)
+			}
+			m.SettingsFloor = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SettingsFloor |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 126:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SettingsForgottenMs", wireType)
+			}
+			m.SettingsForgottenMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SettingsForgottenMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -34665,6 +34725,44 @@ func (m *Meta) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.SignalsTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 125:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SettingsFloor", wireType)
+			}
+			m.SettingsFloor = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SettingsFloor |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 126:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SettingsForgottenMs", wireType)
+			}
+			m.SettingsForgottenMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SettingsForgottenMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -61,6 +61,20 @@ func TestTheTimerOfALostJobIsSuspendedAndStillNamesTheJob(t *testing.T) {
 	}
 }
 
+func TestADamagedPhaseRowIsDiscardedBeforeItsHead(t *testing.T) {
+	sh := damagedShards(t, 1, func(s *memState) bool {
+		return firstRow(s, KindPhase, func(key, _ []byte) bool { return added(key, []byte{0xFF})(s) })
+	})[0]
+	for _, kind := range []byte{KindPhase, KindJob} {
+		d, _ := sh.repair(t)
+		if len(d.Losses) != 1 || d.Losses[0].Row.Key[0] != kind {
+			t.Fatalf("want only the advice to discard a row of kind %c: %v", kind, d.Losses)
+		}
+		sh.followAdvice(d.Losses[0])
+	}
+	sh.resolve(t)
+}
+
 // followAdvice does what an operator is advised to do about a loss. It returns false if only a backup helps.
 func (sh repairShard) followAdvice(loss *storagev1.Loss) bool {
 	setState := func(state storagev1.JobState) {

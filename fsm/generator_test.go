@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -108,6 +109,7 @@ var commandDraws = []struct {
 	{5, WorkflowLevel, (*recorder).createInSequence},
 	{16, WorkflowLevel, (*recorder).workOnDependents},
 	{5, WorkflowLevel, (*recorder).operateOnDependent},
+	{1, bound.ForgetSettingsLevel, func(r *recorder) *storagev1.Command { return forgetAll(r.s) }},
 }
 
 // command draws a command that a node could propose at the shard's level.

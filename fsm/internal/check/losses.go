@@ -157,7 +157,7 @@ func (d deriver) lossOf(v Violation) *storagev1.Loss {
 	j, readable := d.job(id.Tenant, id.JobID)
 	if !readable {
 		// Every other remedy would read the job's row, which stops the replicas.
-		v = Violation{Rule: RuleRow, Key: keys.Job(id.Tenant, id.JobID), Detail: "the job's row cannot be decoded"}
+		v = Violation{Rule: RuleRow, Key: firstToDiscard(d.r, keys.Job(id.Tenant, id.JobID)), Detail: "the job's row cannot be decoded"}
 		value, _ = d.r.Get(v.Key)
 		id = keys.Identity{Tenant: id.Tenant, JobID: id.JobID}
 	}

@@ -42,6 +42,18 @@ func readJob(r rows.Reader, key []byte) (j *storagev1.Job, readable bool) {
 	return j, j != nil
 }
 
+// firstToDiscard returns the row of an unreadable job that must be discarded first. Executions read a phase row without its head,
+// so a damaged one must not outlast the head.
+func firstToDiscard(r rows.Reader, key []byte) []byte {
+	if head, _ := storedJob(r, key); head.GetPhaseMs() != 0 {
+		phase := keys.Phase(head.PhaseMs, key)
+		if _, readable := storedJob(r, phase); !readable {
+			return phase
+		}
+	}
+	return key
+}
+
 // phaseRow checks that a head refers to a phase row. The value is checked with that head.
 func (c *checker) phaseRow(key, _ []byte) {
 	k := keys.Read(key, keys.KindPhase)

@@ -109,6 +109,9 @@ const CleanupLevel = 4
 // ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
 const ExactKeyLimitsLevel = 4
 
+// IdlePermitsLevel is the level from which a limit's coordinator reclaims idle permits instead of waiting for those that are in use.
+const IdlePermitsLevel = 4
+
 // UndeleteLevel is the level from which deleted jobs can be restored, and a tombstone says whether its job had expired.
 const UndeleteLevel = 4
 

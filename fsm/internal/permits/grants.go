@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -91,7 +92,7 @@ func (co *Coordinator) Ask(c *storagev1.AskItem) result.Item {
 		g.recordDemand(want, c.Wants[0].Shard)
 	}
 	g.yieldSlices(c.Wants)
-	g.rated = l.Rate != nil
+	g.rated, g.reclaimsIdle = l.Rate != nil, co.Tx.Meta.Level >= bound.IdlePermitsLevel
 	g.share(&parts, int64(RateParts(l.Rate)))
 	g.share(&concurrency, int64(l.Concurrency))
 	co.Tx.Put(keys.Grants(c.Of, c.Name), g)
@@ -109,6 +110,8 @@ type grants struct {
 	// rated means that there is a rate limit, so a shard without a part of the rate
 	// cannot use concurrency either.
 	rated bool
+	// reclaimsIdle is set from bound.IdlePermitsLevel on.
+	reclaimsIdle bool
 }
 
 // resource describes one of the two things that are granted: concurrency, or parts of
@@ -339,19 +342,30 @@ func (g *grants) before(x, y *storagev1.Grant) int {
 }
 
 // reclaimExcess lowers grants that exceed their fair share, but only by as much as other
-// shards need.
+// shards need. Lowering the grant of a busy shard frees nothing until its executions end,
+// which may take hours, so the capacity is then taken from the other shards too.
 func (g *grants) reclaimExcess(r *resource, limit int64, due map[uint32]int64) {
 	need := -limit
 	for _, s := range g.Shards {
-		need += max(int64(*r.target(s)), due[s.Shard])
+		need += max(int64(*r.target(s)), due[s.Shard], g.busyWith(r, s))
 	}
 	for _, s := range g.Shards {
 		n := min(need, int64(*r.target(s))-due[s.Shard])
 		if n > 0 {
+			if g.busyWith(r, s) == 0 {
+				need -= n
+			}
 			g.set(r, s, int64(*r.target(s))-n)
-			need -= n
 		}
 	}
+}
+
+// busyWith returns the usage of a shard that has confirmed its grant but still exceeds it, and otherwise 0.
+func (g *grants) busyWith(r *resource, s *storagev1.Grant) int64 {
+	if g.reclaimsIdle && s.Taken == s.Version && *r.held(s) > *r.target(s) {
+		return int64(*r.held(s))
+	}
+	return 0
 }
 
 // raise grants free capacity to shards below their fair share and returns the rest.

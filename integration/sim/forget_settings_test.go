@@ -30,7 +30,7 @@ func TestALimitCountsTheLeasesOfAForgottenOneWhileLeadersCrash(t *testing.T) {
 		s.pass(s.between(millisecond, 10*millisecond))
 		s.crashLeader(j.shard)
 		everywhere(forget)
-		s.crew.send(j.shard, limit(1), ignore) // a delayed command, which nobody retries
+		s.crew.send(j.shard, limit(1), ignore) // a delayed command, which is refused however often it is retried
 		s.pass(second)
 		if q := fsm.ReadQueue(s.leader(j.shard).rows(j.shard), "q0"); q != nil {
 			s.t.Errorf("the shard still has %v", q)

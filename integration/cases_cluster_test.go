@@ -203,9 +203,14 @@ func noMoreThanAskedFor(f *fleet) {
 	var polls sync.WaitGroup
 	for i := range 3 * n {
 		polls.Go(func() {
-			res, err := insist(ctx, unaryOf(f.nodes[i%3].workers().Claim, &carillonv1.ClaimRequest{
+			claim := unaryOf(f.nodes[i%3].workers().Claim, &carillonv1.ClaimRequest{
 				Worker: fmt.Sprint("w", i), ClaimId: fmt.Sprint("w10-", i), Queues: []string{"w10"}, Wait: durationpb.New(longestPoll),
-			}))
+			})
+			res, err := insist(ctx, claim)
+			for err == nil && len(res.GetLeases()) == 0 {
+				f.t.Logf("W10: claim %d ended empty and is repeated", i)
+				res, err = insist(ctx, claim)
+			}
 			if leases := res.GetLeases(); len(leases) == 1 {
 				leased <- leases[0].GetExecutionId()
 			} else if ctx.Err() == nil && (err != nil || len(leases) > 1) {
@@ -213,7 +218,12 @@ func noMoreThanAskedFor(f *fleet) {
 			}
 		})
 	}
-	await(f.t, "the polls wait", func() bool { return f.pollsWaiting() >= 3*n })
+	if !poll(func() bool { return f.pollsWaiting() >= 3*n }) {
+		for _, s := range f.nodes {
+			f.t.Logf("%v of %d claims wait at %s:\n%s", s.metric("carillon_polls_waiting"), n, f.name(s), s.log)
+		}
+		f.t.Fatal("W10: not all claims are waiting")
+	}
 	f.nodes[0].createMany(n, func(i int) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{Id: fmt.Sprint("w10-", i), Queue: "w10", Schedule: in(0), Lease: durationpb.New(time.Hour)}
 	})

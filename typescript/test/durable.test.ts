@@ -187,7 +187,7 @@ test("a failed step stores nothing and is retried, even beside a wait, and its s
     const failing = flaky().catch(flaky);
     return Promise.all([e.wait("never"), failing, e.run("slow", () => failing.catch(() => {}).then(() => ran.push("slow")))]);
   }));
-  assert.deepEqual(await namesOf(job.id), ["never", "slow"]);
+  assert.deepEqual((await namesOf(job.id)).sort(), ["never", "slow"]); // parallel branches are recorded in any order
   await server.advance(60_000);
   assert.deepEqual(ran, ["flaky", "flaky", "slow", "flaky"]);
 });

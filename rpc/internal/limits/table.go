@@ -68,7 +68,7 @@ var Table = []Section{
 		{"max_lost", "`retry.max_lost`", "1 to 20", "3", ""},
 		{"first_delay", "`retry.first_delay`", "0 to 24 h", "1 s", ""},
 		{"factor", "`retry.factor_thousandths`", "1,000 to 10,000", "2,000: doubling", ""},
-		{"max_delay", "`retry.max_delay`", "0 to 7 days", "1 h, or `first_delay` if that is longer", ""},
+		{"max_delay", "`retry.max_delay`", "0 to 7 days; 0 lets delays grow to 366 days", "1 h, or `first_delay` if that is longer", ""},
 		{"max_elapsed", "`retry.max_elapsed`", "1 s to 1 year", "no limit", ""},
 		{"jitter", "`retry.jitter_thousandths`", "0 to 1,000", "100", ""},
 		{"retry_after", "`failed.retry_after`", "0 to 7 days", "the retry policy's backoff", ""},
@@ -138,7 +138,7 @@ var Table = []Section{
 	}},
 	{"Requests", []Limit{
 		{"batch_items", "a batch's `items`", "1 to 10,000", "", ""},
-		{"batch_bytes", "the request message of a batch call", "32 MiB", "", "`invalid_argument` if `Content-Length` was sent, otherwise `resource_exhausted`"},
+		{"batch_bytes", "a request message", "batch calls: 32 MiB; others: their service's `max_request_kib` in the schema, or else 1 MiB plus 1.5 times the payload limit", "", "`invalid_argument` over REST or if `Content-Length` was sent, otherwise `resource_exhausted`"},
 		{"dead_letter_ids", "`execution_ids` of a requeue or purge", "1,000", "", ""},
 		{"mask_paths", "nested paths in `update_mask`", "300", "", ""},
 		{"parts", "nested messages and values in one request, at any depth", "200,000 messages, and 2,000,000 values in lists and maps; in JSON, fields count as values", "", ""},

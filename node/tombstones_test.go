@@ -70,6 +70,18 @@ func TestForgottenSettingsSurviveRecoveries(t *testing.T) {
 	n.must("POST", "/v1/queues", jsonObject{"name": "new"})
 	awaitNoError(t, func() error { return n.hasQueueAt("new", 3) })
 
+	// An old record of a tenant's deletion does not delete the jobs that its name has now.
+	n.must("POST", "/v1/jobs", jsonObject{"id": "newer", "schedule": jsonObject{"delay": "3600s"}})
+	_, err = plane.PutSetting(ctx, control.Setting{Tenant: &storagev1.TenantSettings{Name: "default", Deleting: true}}, 0)
+	noError(t, err)
+	awaitNoError(t, func() error {
+		if s, _, err := plane.GetSetting(ctx, control.Tenant, "default"); err != nil || s.Version() != 3 || s.Tenant.Deleting {
+			return fmt.Errorf("the tenant is %v; error: %v", s.Tenant, err)
+		}
+		return nil
+	})
+	n.must("GET", "/v1/jobs/newer", nil)
+
 	// A new leader writes the floor back.
 	n.settings.Established(1)
 	awaitNoError(t, func() error {

@@ -53,6 +53,9 @@ func (p *Etcd) ReissueSetting(ctx context.Context, s Setting, floor uint64) (boo
 		return false, err
 	}
 	stored.setVersion(floor + 1)
+	if stored.Tenant.GetDeleting() {
+		stored.Tenant.Deleting = false // the deletion may have ended long ago, and repeating it would remove newer jobs
+	}
 	value, err := stored.marshal()
 	if err != nil {
 		return false, fmt.Errorf("encode %s %q: %w", s.Kind(), s.Name(), err)

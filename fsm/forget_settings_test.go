@@ -80,3 +80,17 @@ func TestPartitionKeepsTheNewJobsOfATenantThatOneShardHasForgotten(t *testing.T)
 		expectEachKindAt(t, r.s, 0)
 	}
 }
+
+func TestPartitionKeepsARecentTombstoneBelowTheFloor(t *testing.T) {
+	c := newTestCluster(1, 2)
+	id, readLast := c.jobIn(0, "a"), c.shards[1]
+	c.create(id, false)
+	readLast.entry(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "old", Version: 5, Deleted: true}})
+	forgetQueue := forgetAll(readLast.s)
+	readLast.now++
+	readLast.entry(&storagev1.Command{PutTenant: &storagev1.TenantSettings{Name: "t", Version: 2, Deleted: true}}, forgetQueue)
+	c = c.restore(t, 3)
+	if c.finishTasks(t); c.job(id).State != storagev1.JobState_JOB_STATE_DELETED {
+		t.Errorf("the job is %v", c.job(id))
+	}
+}

@@ -28,6 +28,7 @@ type settingRow struct {
 	copies int
 	// deleted marks a tombstone, and supersedes means that a source has an older version.
 	deleted, supersedes bool
+	updatedMS           int64
 }
 
 func decodeSettingRow(key, value []byte) (*settingRow, error) {
@@ -37,6 +38,7 @@ func decodeSettingRow(key, value []byte) (*settingRow, error) {
 		return nil, keys.Corrupt(key)
 	}
 	row.deleted = s.Queue.GetDeleted() || s.Tenant.GetDeleted() || s.Rule.GetDeleted()
+	row.updatedMS = max(s.Queue.GetUpdatedMs(), s.Tenant.GetUpdatedMs(), s.Rule.GetUpdatedMs())
 	return row, nil
 }
 
@@ -91,10 +93,11 @@ func (p *Partition) settingsFloor() (version uint64, forgottenMS int64) {
 // sortedSettings leaves out the tombstones that a source has already removed. That source may have accepted new jobs under a
 // deleted tenant's name, which the tombstone would delete.
 func (p *Partition) sortedSettings() (rows []*settingRow) {
-	floor, _ := p.settingsFloor()
+	floor, forgottenMS := p.settingsFloor()
 	for _, key := range slices.Sorted(maps.Keys(p.settings)) {
 		row := p.settings[key]
-		if isForgotten := row.deleted && !row.supersedes && row.copies < len(p.sources) && row.pause.Version <= floor; !isForgotten {
+		isOld := row.pause.Version <= floor && row.updatedMS <= forgottenMS
+		if isForgotten := row.deleted && isOld && !row.supersedes && row.copies < len(p.sources); !isForgotten {
 			rows = append(rows, row)
 		}
 	}

@@ -112,3 +112,27 @@ func TestUndeleteRestoresADeletedTenantAfterASplit(t *testing.T) {
 	do("cluster verify")
 	do("reconcile --from -1h")
 }
+
+func TestUndeleteRestoresTheSettingsOfAForgottenTenant(t *testing.T) {
+	parallel(t)
+	live := newRestoreTarget(t)
+	live.args = append(virtualMorning(), "--shards", "1")
+	live.start()
+	do := func(line string) string { return live.must(strings.Fields(line + " --tenant acme")...) }
+	do("tenants create acme --max-pending 4321")
+	do("jobs create --id later --in 2400h")
+	dir := filepath.Join(t.TempDir(), "backup")
+	live.must("backup", "create", "--to", dir)
+	do("tenants delete acme")
+	do("clock advance 744h")
+	do("jobs create --id accepted-again --in 1h")
+
+	for _, mode := range []string{"--dry-run", "--yes"} {
+		if got := live.undelete(0, "backup", "undelete", "--from", dir, "--tenant", "acme", mode); !got.TenantRecreated || got.Restored != 1 {
+			t.Errorf("with %s, got %+v", mode, got)
+		}
+	}
+	if out := do("tenants get acme -o json"); !strings.Contains(out, "4321") {
+		t.Errorf("the quota is lost:\n%s", out)
+	}
+}

@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -12,22 +13,32 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// savedTenant returns the newest settings that the shards have for a tenant, which may have had none.
-func savedTenant(shards []Shard, name string) (*carillonv1.Tenant, error) {
-	t := &storagev1.TenantSettings{}
-	for _, s := range shards {
-		if other := fsm.ReadTenant(s, name); other.GetVersion() > t.Version {
+// recreateTenant creates the tenant with the backup's settings, if the cluster has none. A cluster that has forgotten the deletion
+// would otherwise run the jobs without their pause and limits. A tenant that had no settings is created only if the cluster refuses
+// its jobs.
+func (s *sender) recreateTenant(ctx context.Context, isRefused bool) (err error) {
+	t := &storagev1.TenantSettings{Name: s.Filter.Tenant}
+	for _, saved := range s.shards {
+		if other := fsm.ReadTenant(saved, t.Name); other.GetVersion() > t.Version {
 			t = other
 		}
-		if err := s.Err(); err != nil {
-			return nil, err
+		if err := saved.Err(); err != nil {
+			return err
 		}
 	}
-	if t.Deleting || t.Deleted {
-		return nil, fmt.Errorf("tenant %q was already being deleted at the recovery point; choose an earlier one", name)
+	switch wasDeleted := t.Deleting || t.Deleted; {
+	case !isRefused && (t.Version == 0 || wasDeleted):
+		return nil
+	case wasDeleted:
+		return fmt.Errorf("tenant %q was already being deleted at the recovery point; choose an earlier one", t.Name)
 	}
+	s.report.TenantRecreated, err = s.cluster.RecreateTenant(ctx, tenantOf(t), s.DryRun)
+	return err
+}
+
+func tenantOf(t *storagev1.TenantSettings) *carillonv1.Tenant {
 	out := &carillonv1.Tenant{
-		Name: name, Weight: t.Weight, Labels: map[string]string{}, MaxPendingJobs: t.Quota.GetMaxPendingJobs(),
+		Name: t.Name, Weight: t.Weight, Labels: map[string]string{}, MaxPendingJobs: t.Quota.GetMaxPendingJobs(),
 		MaxReadyExecutions: t.Quota.GetMaxReadyExecutions(), MaxStoredBytes: t.Quota.GetMaxStoredBytes(),
 	}
 	for _, label := range t.Labels {
@@ -45,5 +56,5 @@ func savedTenant(shards []Shard, name string) (*carillonv1.Tenant, error) {
 			out.PauseUntil = timestamppb.New(time.UnixMilli(untilMS))
 		}
 	}
-	return out, nil
+	return out
 }

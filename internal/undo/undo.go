@@ -30,8 +30,8 @@ type Shard interface {
 // Cluster is the part of the API client that Run uses.
 type Cluster interface {
 	UndeleteJobs(context.Context, *carillonv1.UndeleteJobsRequest) (*carillonv1.UndeleteJobsResponse, error)
-	// RecreateTenant creates a deleted tenant. It returns false if the tenant exists or its deletion has not finished.
-	RecreateTenant(context.Context, *carillonv1.Tenant) (bool, error)
+	// RecreateTenant creates a deleted tenant, except in a dry run. It returns false if the tenant exists or its deletion has not finished.
+	RecreateTenant(ctx context.Context, tenant *carillonv1.Tenant, isDryRun bool) (bool, error)
 }
 
 // Options configure Run.
@@ -111,6 +111,8 @@ type sender struct {
 	// stalled is the set of sequences in which a job could not be restored.
 	stalled map[string]bool
 	pauses  int
+	// hasBegun is set by the first job that matches the filter.
+	hasBegun bool
 }
 
 // progress collects the results of a job's parts.
@@ -130,6 +132,12 @@ func sequenceOf(part *storagev1.SavedJob) string {
 
 // add queues a part, and returns whether the cluster needs the job's next one.
 func (s *sender) add(ctx context.Context, part *storagev1.SavedJob, omitted []string) (bool, error) {
+	if !s.hasBegun {
+		s.hasBegun = true
+		if err := s.recreateTenant(ctx, false); err != nil {
+			return false, err
+		}
+	}
 	if !fsm.FitsUndelete(append(s.batch, part)...) {
 		if err := s.flush(ctx); err != nil {
 			return false, err
@@ -200,11 +208,7 @@ func (s *sender) send(ctx context.Context) (*carillonv1.UndeleteJobsResponse, er
 // wait creates a deleted tenant if that is possible, and otherwise pauses.
 func (s *sender) wait(ctx context.Context, isTenantDeleted bool) error {
 	if isTenantDeleted && !s.report.TenantRecreated {
-		tenant, err := savedTenant(s.shards, s.Filter.Tenant)
-		if err != nil {
-			return err
-		}
-		if s.report.TenantRecreated, err = s.cluster.RecreateTenant(ctx, tenant); err != nil || s.report.TenantRecreated {
+		if err := s.recreateTenant(ctx, true); err != nil || s.report.TenantRecreated {
 			return err
 		}
 	}

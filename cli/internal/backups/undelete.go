@@ -205,9 +205,12 @@ func (r *undeleteReport) conclude(c *cmd.Call) error {
 // liveCluster implements undo.Cluster.
 type liveCluster struct{ *client.Client }
 
-func (l liveCluster) RecreateTenant(ctx context.Context, tenant *carillonv1.Tenant) (bool, error) {
+func (l liveCluster) RecreateTenant(ctx context.Context, tenant *carillonv1.Tenant, isDryRun bool) (bool, error) {
 	if _, err := l.GetTenant(ctx, &carillonv1.GetTenantRequest{Name: tenant.Name}); !errors.Is(err, client.ErrNotFound) {
 		return false, err
+	}
+	if isDryRun {
+		return true, nil
 	}
 	if _, err := l.CreateTenant(ctx, &carillonv1.CreateTenantRequest{Tenant: tenant}); err != nil {
 		return false, fmt.Errorf("create tenant %q again: %w", tenant.Name, err)

@@ -12,6 +12,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Carillon } from "./client.js";
+import type { Middleware } from "./middleware.js";
 import { connect } from "./node.js";
 import { serve, type ServerProcess } from "./server-process.js";
 import { sleep } from "./time.js";
@@ -67,6 +68,8 @@ interface Backlog {
   busy: string[];
   /** The numbers of pending executions, in a form that can be compared. */
   counts: string;
+  /** How many attempts the workers of `work` had started before the snapshot. */
+  started: number;
 }
 
 /** A server that {@link startServer} has started. */
@@ -83,6 +86,7 @@ export class TestServer {
   readonly #removeData: () => Promise<void>;
   readonly #workerTimeoutMs: number;
   readonly #workers = new Set<Registered>();
+  #started = 0;
 
   /** @internal */
   constructor(first: ServerProcess, start: Start, removeData: () => Promise<void>, workerTimeoutMs: number) {
@@ -105,7 +109,12 @@ export class TestServer {
    */
   work(config: WorkerConfig, handler: Handler): () => Promise<void> {
     const stopping = new AbortController();
-    const ended = new Worker(this.client, { graceMs: 0, waitForUpgradeMs: 0, ...config }, handler).run(stopping.signal);
+    const count: Middleware = (next) => (e, signal) => {
+      this.#started++;
+      return next(e, signal);
+    };
+    const middleware = [count, ...(config.middleware ?? [])];
+    const ended = new Worker(this.client, { graceMs: 0, waitForUpgradeMs: 0, ...config, middleware }, handler).run(stopping.signal);
     const worker: Registered = {
       queues: [...config.queues],
       stop: () => {
@@ -189,7 +198,7 @@ export class TestServer {
 
   /**
    * Waits until the workers are idle. An execution that is ready while a claim waits is either blocked or about to be dispatched.
-   * It is blocked if the counts stay the same while the server comes to rest.
+   * It is blocked if the counts stay the same and no attempt starts while the server comes to rest.
    */
   async #settle(nowMs: number): Promise<void> {
     const deadline = performance.now() + this.#workerTimeoutMs;
@@ -204,7 +213,7 @@ export class TestServer {
       if (busy.length > 0 && performance.now() > deadline) {
         throw new Error(`at ${new Date(nowMs).toISOString()} the workers are not done: ${busy.join(", ")}`);
       }
-      if (busy.length === 0 && previous?.busy.length === 0 && counts === previous.counts) {
+      if (busy.length === 0 && previous?.busy.length === 0 && counts === previous.counts && this.#started === previous.started) {
         return;
       }
       previous = backlog;
@@ -214,7 +223,7 @@ export class TestServer {
 
   async #backlog(): Promise<Backlog> {
     const served = new Set([...this.#workers].flatMap((worker) => worker.queues));
-    const all: Backlog = { busy: [], counts: "" };
+    const all: Backlog = { busy: [], counts: "", started: this.#started };
     let pageToken = "";
     do {
       const page = await this.client.queues.listQueues({ countAll: true, allStates: true, pageSize: 1000, pageToken });

@@ -44,6 +44,21 @@ test("advance drains a backlog under a concurrency limit, and the jobs that hand
   assert.equal(children, 20);
 });
 
+test("advance waits while attempts start, even if every snapshot of the queues looks the same", async (t) => {
+  await client.jobs.batchCreateJobs({ items: Array.from({ length: 5 }, () => ({ job: { queue: "alike" } })) });
+  await server.advance(1);
+  const finishers: (() => void)[] = [];
+  t.after(server.work({ queues: ["alike"], concurrency: 1 }, () => new Promise<void>((resolve) => finishers.push(resolve))));
+  t.mock.method(client.queues, "listQueues", async () => {
+    const next = Math.min(5, finishers.length + 1);
+    finishers.at(-1)?.();
+    await eventually(() => finishers.length === next, () => `attempt ${next} starts`);
+    return { queues: [], nextPageToken: "" };
+  });
+  await server.advance(0);
+  assert.equal(finishers.length, 5);
+});
+
 test("advance passes executions that a pause or a rate limit blocks", async (t) => {
   await client.queues.createQueue({ queue: { name: "slow", startRate: { starts: 1, per: durationFromMs(hour) } } });
   await client.jobs.batchCreateJobs({ items: Array.from({ length: 8 }, () => ({ job: { queue: "slow" } })) });

@@ -80,7 +80,7 @@ test: test-binary ## Run all Go tests (needs bash, curl and jq)
 	$(if $(RACE_FLAG),$(MAKE) test-race)
 
 check-release: ## Run the long tests: fresh seeds, drills, full-size cases and the rolling upgrade (needs the git history)
-	$(MAKE) -j1 --keep-going upgrade-test sim drills cases
+	$(MAKE) -j1 --keep-going sim cases upgrade-test drills
 
 test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initdb, postgres and mysqld)
 	$(GO_TEST) -tags databases ./client/sqljobs/...

@@ -172,7 +172,7 @@ func (p *Pebble) Get(key []byte) (value []byte, ok bool, err error) {
 
 // get uses an iterator because Pebble's Get skips the bloom filters of the lowest
 // level, where most keys are. Checking that a new job's id is free would otherwise
-// read a block every time. See docs/performance.md.
+// read a block every time.
 func (p *Pebble) get(from pebble.Reader, key []byte) (value []byte, ok bool, err error) {
 	it, err := from.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {

@@ -11,6 +11,9 @@ import (
 // exactQueue is the queue whose exact_key_limits the simulated operators switch on and off. No worker serves it, so its jobs are paused.
 const exactQueue = "exact"
 
+// exactDelayMS outlasts any run. After a restore, an overdue job could become a dead letter, which a requeue would leave held for good.
+const exactDelayMS = 30 * 24 * 60 * 60 * 1000
+
 // raceExactKeys switches the setting in each shard at a different time, while several tries of one create follow their redirects.
 // Every try that is accepted must get the same id.
 func (w *crew) raceExactKeys() {
@@ -37,7 +40,7 @@ func (w *crew) raceExactKeys() {
 		id := []string{plain, idhash.WithTag(plain, key)}[redirects%2]
 		w.send(c.shardOf(tenants[0], id), &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{
 			Tenant: tenants[0], JobId: id, Hash: hash, KeyHash: 1, AutoTag: true, TagGeneration: generation,
-			Paused: true, Schedule: &storagev1.Schedule{DelayMs: 1}, Template: &storagev1.Template{Queue: exactQueue, FairnessKey: key},
+			Paused: true, Schedule: &storagev1.Schedule{DelayMs: exactDelayMS}, Template: &storagev1.Template{Queue: exactQueue, FairnessKey: key},
 		}}}}, func(r fsm.Result) {
 			switch refusal := r.Items[0].Refusal; {
 			case refusal == nil && accepted != "" && accepted != id:

@@ -107,6 +107,13 @@ func TestARunDoesNotEndDuringAnApply(t *testing.T) {
 	}
 }
 
+// With this seed, a restore's overdue jobs become dead letters and are requeued while exactQueue has paused jobs.
+func TestARunEndsAfterARestoreWithPausedJobs(t *testing.T) {
+	if _, err := Run(configOf(849009586998)); err != nil {
+		t.Error(err)
+	}
+}
+
 // explore runs consecutive seeds until SIM_FOR has passed.
 func explore(t *testing.T, run func(seed uint64)) {
 	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))

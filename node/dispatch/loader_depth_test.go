@@ -38,6 +38,36 @@ func TestTheShardsOfANodeDivideWhatATakeoverCounts(t *testing.T) {
 	}
 }
 
+func TestATakeoverCountsAChangeOnceIfItIsReportedLate(t *testing.T) {
+	a, b := readyRef(t, "q", "t", "", "a"), readyRef(t, "q", "t", "", "b")
+	add, remove := fsm.Effects{Ready: []fsm.ReadyRef{b}}, fsm.Effects{Unready: [][]byte{b.Key}}
+	for name, c := range map[string]struct {
+		stored        []string
+		before, after []fsm.Effects
+		want          int64
+	}{
+		"addition that it saw":     {stored: []string{string(a.Key), string(b.Key)}, after: []fsm.Effects{add}, want: 2},
+		"removal that it saw":      {stored: []string{string(a.Key)}, after: []fsm.Effects{remove}, want: 1},
+		"later addition":           {stored: []string{string(a.Key)}, after: []fsm.Effects{add}, want: 2},
+		"later removal":            {stored: []string{string(a.Key), string(b.Key)}, after: []fsm.Effects{remove}, want: 1},
+		"both before it has begun": {before: []fsm.Effects{add, remove}},
+	} {
+		m := newFixture(t)
+		m.keys = c.stored
+		m.d.Takeover(0, 2)
+		for i := range c.before {
+			m.d.Applied(0, &c.before[i])
+		}
+		m.d.loadAll(t)
+		for i := range c.after {
+			m.d.Applied(0, &c.after[i])
+		}
+		if _, shards := m.d.Backlogs(); shards[0] != (ShardBacklog{Ready: c.want, Exact: true}) {
+			t.Errorf("%s: the backlog is %+v, want %d", name, shards[0], c.want)
+		}
+	}
+}
+
 // A queue without workers fills memory: what becomes ready in another one is offered all the same, and what the first has is offered when a
 // worker comes.
 func TestAQueueWithoutWorkersKeepsNobodyOut(t *testing.T) {

@@ -14,6 +14,8 @@ const (
 	minShardDepth = 65_536
 	// censusStep is the most rows that one step of a census reads.
 	censusStep = 2048
+	// recentLimit bounds the rows and changes that recentRows records.
+	recentLimit = 8 * censusStep
 )
 
 // census counts the ready rows that a takeover found, for statistics and the demand for permits. Only its first step precedes
@@ -36,6 +38,41 @@ func (c *census) defers(key []byte, exists bool) bool {
 		c.changed[string(key)] = exists
 	}
 	return true
+}
+
+// recentRows records which rows are counted in the range of a census's latest steps. An entry's rows are visible before its effects are
+// reported, so a step can count a change that is reported after the step has ended.
+type recentRows struct {
+	from, end []byte
+	counted   map[string]bool
+	// left is the number of further rows and changes to record.
+	left int
+}
+
+// extend adds a step's range. It forgets the earlier steps once they have used half of recentLimit.
+func (r *recentRows) extend(c *Count) {
+	if r.left < recentLimit/2 {
+		*r = recentRows{from: c.from, counted: map[string]bool{}, left: recentLimit}
+	}
+	r.end = c.end
+}
+
+// record notes whether a row exists, and reports whether that was already known.
+func (r *recentRows) record(key []byte, exists bool) (isKnown bool) {
+	if bytes.Compare(key, r.end) >= 0 || bytes.Compare(key, r.from) < 0 {
+		return false
+	}
+	isKnown = r.counted[string(key)] == exists
+	r.counted[string(key)] = exists
+	if r.left--; r.left == 0 {
+		*r = recentRows{}
+	}
+	return isKnown
+}
+
+// leavesToCensus reports whether the census will count a row's addition or removal, or has done so.
+func (sh *Shard) leavesToCensus(key []byte, exists bool) bool {
+	return sh.census.defers(key, exists) || sh.recent.record(key, exists)
 }
 
 // count adds n executions of a flow to the level's depth and to the shard's tally.
@@ -75,6 +112,7 @@ func (c *Count) Read(rows fsm.Reader) {
 // EndCount counts the step's keys, and reports whether the census needs another step.
 func (ix *Index) EndCount(sh *Shard, c *Count) (more bool, err error) {
 	sh.census.counted += len(c.keys)
+	sh.recent.extend(c)
 	err = sh.addReadyKeys(sh.census.endStep(c.keys, c.end, sh))
 	if more = c.more && sh.census.counted < max(minShardDepth, depthLimit/max(1, len(ix.shards))); !more {
 		sh.census, sh.undercounted = nil, c.more
@@ -118,6 +156,9 @@ func (sh *Shard) addReadyKeys(keys [][]byte) error {
 		}
 		if lvl := sh.levelOf(&ref); lvl != nil {
 			lvl.count(ref.Tenant, ref.FairnessKey, int64(n))
+			for _, key := range keys[:n] {
+				sh.recent.record(key, true)
+			}
 		}
 		keys = keys[n:]
 	}

@@ -181,7 +181,7 @@ func (ix *Index) Claimed(c *Claim, leases []*storagev1.Execution) {
 				ix.unpick(t)
 			}
 		case isLeased:
-			if !t.level.sq.shard.census.defers(t.Key, false) {
+			if !t.level.sq.shard.leavesToCensus(t.Key, false) {
 				t.level.count(t.tenant, t.fairnessKey, -1)
 			}
 			t.level.noteRemoved(t.Key)

@@ -51,7 +51,7 @@ func (ix *Index) RemoveDue(sh *Shard, t *timers.Timer) {
 
 // Spilled records that a job of the due set is now a ready row. It keeps its position.
 func (sh *Shard) Spilled(ref *fsm.ReadyRef) {
-	if sh.census.defers(ref.Key, true) {
+	if sh.leavesToCensus(ref.Key, true) {
 		if lvl := sh.levelOf(ref); lvl != nil {
 			lvl.count(ref.Tenant, ref.FairnessKey, -1)
 		}

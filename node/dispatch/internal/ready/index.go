@@ -83,6 +83,7 @@ type Shard struct {
 	// waiting counts the ready executions. census is nil unless it is still counting, and undercounted means that it stopped early.
 	waiting      tally.Backlog
 	census       *census
+	recent       recentRows
 	undercounted bool
 	// lastDue is the last timer's key that refOf has decoded.
 	lastDue fsm.ReadyRef

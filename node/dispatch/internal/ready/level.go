@@ -102,7 +102,7 @@ func (ix *Index) Add(sh *Shard, ref fsm.ReadyRef) {
 		return
 	}
 	lvl := ix.levelFor(sh, ref.Queue, ref.Priority)
-	if !sh.census.defers(ref.Key, true) {
+	if !sh.leavesToCensus(ref.Key, true) {
 		lvl.count(ref.Tenant, ref.FairnessKey, 1)
 	}
 	ix.insert(lvl, entryOf(&ref))
@@ -115,7 +115,7 @@ func (ix *Index) Remove(sh *Shard, key []byte) {
 		ix.cfg.Logger.Error("effects hold a malformed ready key", "shard", sh.id, "err", err)
 		return
 	}
-	isCounted := !sh.census.defers(key, false)
+	isCounted := !sh.leavesToCensus(key, false)
 	if lvl := sh.levelOf(&ref); lvl != nil {
 		if isCounted {
 			lvl.count(ref.Tenant, ref.FairnessKey, -1)

@@ -26,9 +26,11 @@ func (ix *Index) AddDiscovered(sh *Shard, found []fsm.ReadyRef) bool {
 	for i := range found {
 		lvl := ix.levelFor(sh, found[i].Queue, found[i].Priority)
 		lvl.unloaded.add(lvl.prefix, lvl.loading)
-		sh.census = &census{from: []byte{fsm.KindReady}}
 	}
 	missed := sh.missed
+	if len(found)+len(missed.list) > 0 { // a missed execution may have been removed since
+		sh.census = &census{from: []byte{fsm.KindReady}}
+	}
 	sh.missed.list, sh.missed.over = nil, false
 	if missed.over {
 		return false

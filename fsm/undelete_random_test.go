@@ -101,27 +101,30 @@ func (r *recorder) mutate(m protoreflect.Message) {
 }
 
 func TestUndeleteOfDamagedJobsKeepsTheInvariants(t *testing.T) {
-	for _, seed := range seeds(t, 6) {
-		r := recordLog(seed, 100)
-		parts := r.deleteAfterBackup(t, 10)
-		deleted := r.s
-		for range 40 {
-			r.s = deleted.clone()
-			r.m = Open(1, r.s)
-			for _, part := range parts {
-				part = part.CloneVT()
-				targets := []proto.Message{part, part.Job}
-				for _, x := range part.Executions {
-					targets = append(targets, x, x.Execution, x.Execution)
+	const lostFutureAttempt = 1936725094415824204
+	for _, seed := range append(seeds(t, 6), lostFutureAttempt) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			r := recordLog(seed, 100)
+			parts := r.deleteAfterBackup(t, 10)
+			deleted := r.s
+			for range 40 {
+				r.s = deleted.clone()
+				r.m = Open(1, r.s)
+				for _, part := range parts {
+					part = part.CloneVT()
+					targets := []proto.Message{part, part.Job}
+					for _, x := range part.Executions {
+						targets = append(targets, x, x.Execution, x.Execution)
+					}
+					r.mutate(pick(r, targets...).ProtoReflect())
+					r.entry(undeleteCommand(part))
 				}
-				r.mutate(pick(r, targets...).ProtoReflect())
-				r.entry(undeleteCommand(part))
+				checkInvariants(t, r.s)
+				r.entry(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "all", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}},
+					&storagev1.Command{StepTask: &storagev1.StepTask{Id: "all"}}, &storagev1.Command{Advance: &storagev1.Advance{}})
+				checkInvariants(t, r.s)
 			}
-			checkInvariants(t, r.s)
-			r.entry(&storagev1.Command{StartTask: &storagev1.StartTask{Id: "all", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}},
-				&storagev1.Command{StepTask: &storagev1.StepTask{Id: "all"}}, &storagev1.Command{Advance: &storagev1.Advance{}})
-			checkInvariants(t, r.s)
-		}
+		})
 	}
 }
 

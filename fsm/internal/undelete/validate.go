@@ -104,7 +104,7 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	}
 	_, isState := storagev1.ExecutionState_name[int32(e.State)]
 	switch {
-	case v.seen[id], !hasValidEntries(x), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
+	case v.seen[id], !hasValidEntries(x), hasLostFutureAttempt(e), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,
 		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs:
@@ -112,6 +112,13 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	}
 	v.seen[id] = true
 	return hasEnded(e) || rows.IsStep(e) || v.hasPayload(e.Template)
+}
+
+// hasLostFutureAttempt reports whether e lists a lost lease that would still count after a requeue.
+func hasLostFutureAttempt(e *storagev1.Execution) bool {
+	return slices.ContainsFunc(e.Attempts, func(at *storagev1.Attempt) bool {
+		return at.GetOutcome() == storagev1.Outcome_OUTCOME_LOST && at.Number > e.Attempt
+	})
 }
 
 // hasValidUpdate reports whether e has no updated template, or one that it can adopt.

@@ -304,6 +304,11 @@ func (j *modelJob) isOrphan() bool { return j.parent != nil && !j.hasReported &&
 
 func (m *modelTest) pendingChildren() []*modelJob {
 	children := m.jobsIn("active", "paused", "exhausted", "deleted")
+	for _, e := range m.executions {
+		if j := e.job; m.jobs[j.id] != j && !slices.Contains(children, j) {
+			children = append(children, j) // a lease can outlast the tombstone of its job
+		}
+	}
 	return slices.DeleteFunc(children, func(j *modelJob) bool { return j.parent == nil || j.hasReported })
 }
 

@@ -14,7 +14,8 @@ import (
 // TestSplitShardsBehaveLikeTheUnsplitShard runs one random workload on a shard that never splits and on one that splits twice.
 // Every request must get the same result from both, and their jobs, executions, receipts and counts must stay the same.
 func TestSplitShardsBehaveLikeTheUnsplitShard(t *testing.T) {
-	for _, seed := range seeds(t, 8) {
+	const deleteWithFewHints = 1936725094415824228
+	for _, seed := range append(seeds(t, 8), deleteWithFewHints) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			w := &splitWorkload{t: t, whole: newRecorder(seed, MaxLevel), parts: newTestCluster(seed, 1), copies: map[*recorder]*copier{}}
 			w.play(300)
@@ -133,6 +134,9 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 		sendEach(w, c, &c.PurgeDead.ExecutionIds, jobOfExecution)
 	case c.CancelExecution != nil, c.RetryExecution != nil:
 		w.send(c, jobOfExecution(c.CancelExecution.GetExecutionId()+c.RetryExecution.GetExecutionId()))
+	case c.DeleteJob != nil:
+		// A bulk delete would cancel what the hints miss, but only in the shards where it deletes a job itself.
+		c.DeleteJob.Hints, _ = LiveExecutionKeys(w.whole.s, c.DeleteJob.Tenant, c.DeleteJob.JobId, MaxBatch)
 	case c.StepTask != nil:
 		if task := ReadTask(w.whole.s, c.StepTask.Id); task.GetBackfill() != nil || len(w.parts.shards) == 1 {
 			w.send(c, jobNamedBy(task.GetFilter()))

@@ -11,7 +11,7 @@ import (
 // exactQueue is the queue whose exact_key_limits the simulated operators switch on and off. No worker serves it, so its jobs are paused.
 const exactQueue = "exact"
 
-// exactDelayMS outlasts any run. After a restore, an overdue job could become a dead letter, which a requeue would leave held for good.
+// exactDelayMS outlasts any run. After a restore, an overdue job could become a dead letter, which a requeue would leave held permanently.
 const exactDelayMS = 30 * 24 * 60 * 60 * 1000
 
 // raceExactKeys switches the setting in each shard at a different time, while several tries of one create follow their redirects.

@@ -272,6 +272,7 @@ func (ix *Index) dropIfEmpty(lvl *Level) {
 		delete(sq.shard.queues, sq.queue.name)
 		if len(sq.shard.queues) == 0 {
 			sq.shard.waiting, sq.shard.undercounted = tally.Backlog{}, false // discard any drift in the tally
+			sq.shard.recent = recentRows{}
 		}
 		ix.Release(sq.queue)
 	}

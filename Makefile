@@ -142,8 +142,8 @@ drill-orders: test-binary build-example-node ## Run 1,000 orders through the exa
 	$(GO_TEST) -tags sdks,applications -v -run '^TestOrderDrill' ./integration/sdk
 
 cases: test-binary ## Run all Go tests at full size and with fresh seeds
-	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 2 $(filter-out ./integration,$(PACKAGES))
-	CARILLON_CASES=full $(GO_TEST) -timeout 3h -v ./integration
+	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 2 ./fsm $(filter-out ./fsm ./integration,$(PACKAGES)); status=$$?; \
+	  CARILLON_CASES=full $(GO_TEST) -timeout 3h -v ./integration && exit $$status
 
 FUZZTIME ?= 30s
 fuzz: ## Run each fuzz test for FUZZTIME (30s)

@@ -64,6 +64,9 @@ func (c *testCluster) run(t *testing.T, entries int) {
 				if cmd.CreateJobs != nil {
 					cmd.CreateJobs.Items = slices.DeleteFunc(cmd.CreateJobs.Items, isForeign)
 				}
+				if cmd.ForgetSettings != nil && len(c.shards) > 1 {
+					continue // a tombstone is removed only once every shard has it, but these shards have independent settings
+				}
 				if cmd.PutJob == nil || !isForeign(cmd.PutJob.Job) {
 					cmds = append(cmds, cmd)
 				}
@@ -188,7 +191,8 @@ func (c *testCluster) totals() map[string]uint64 {
 }
 
 func TestPartitionKeepsEveryJobAndTheMachineContinues(t *testing.T) {
-	for _, seed := range seeds(t, 5) {
+	const forgetsInOneShard = 10874924154821474315
+	for _, seed := range append(seeds(t, 5), forgetsInOneShard) {
 		for _, counts := range [][3]int{{1, 4, 3}, {3, 3, 1}, {3, 2, 5}, {4, 1, 2}} {
 			t.Run(fmt.Sprintf("seed=%d/shards=%v", seed, counts), func(t *testing.T) {
 				c := newTestCluster(seed, counts[0])

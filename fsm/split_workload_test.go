@@ -8,14 +8,15 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // TestSplitShardsBehaveLikeTheUnsplitShard runs one random workload on a shard that never splits and on one that splits twice.
 // Every request must get the same result from both, and their jobs, executions, receipts and counts must stay the same.
 func TestSplitShardsBehaveLikeTheUnsplitShard(t *testing.T) {
-	const deleteWithFewHints = 1936725094415824228
-	for _, seed := range append(seeds(t, 8), deleteWithFewHints) {
+	const deleteWithFewHints, requeueAtEndOfSequence = 1936725094415824228, 10874924154821474317
+	for _, seed := range append(seeds(t, 8), deleteWithFewHints, requeueAtEndOfSequence) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			w := &splitWorkload{t: t, whole: newRecorder(seed, MaxLevel), parts: newTestCluster(seed, 1), copies: map[*recorder]*copier{}}
 			w.play(300)
@@ -141,6 +142,9 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 		if task := ReadTask(w.whole.s, c.StepTask.Id); task.GetBackfill() != nil || len(w.parts.shards) == 1 {
 			w.send(c, jobNamedBy(task.GetFilter()))
 		} else {
+			if task.GetKind() == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD {
+				w.purgeOvertaken()
+			}
 			c.StepTask.Limit = MaxBatch // the executions that one step requeues share a payload row
 			w.broadcast(c)
 		}
@@ -160,6 +164,18 @@ func (w *splitWorkload) route(c *storagev1.Command) {
 			w.send(c, jobNamedBy(named))
 		}
 	}
+}
+
+// purgeOvertaken removes the dead letters that have left their sequences. A bulk requeue would number them differently in each shard.
+func (w *splitWorkload) purgeOvertaken() {
+	purge := &storagev1.Command{PurgeDead: &storagev1.PurgeDead{}}
+	rows.ScanKind(w.whole.s, KindDead, func(key, value []byte) bool {
+		if e := rows.DecodeExecution(key, value); e.Template.Sequence != nil && !rows.HoldsPosition(e) {
+			purge.PurgeDead.ExecutionIds = append(purge.PurgeDead.ExecutionIds, keys.MustIdentity(key).String())
+		}
+		return true
+	})
+	w.route(purge)
 }
 
 type jobNamer interface {

@@ -130,7 +130,7 @@ func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
 	defer receiver.Close()
 	const jobs = 100
 	s.createMany(jobs, func(i int) *carillonv1.JobSpec {
-		retry := &carillonv1.RetryPolicy{MaxAttempts: 3, FirstDelay: durationpb.New(100 * time.Millisecond)}
+		retry := &carillonv1.RetryPolicy{MaxAttempts: 4, FirstDelay: durationpb.New(100 * time.Millisecond)}
 		return &carillonv1.JobSpec{Id: fmt.Sprint("down-", i), Queue: "down", Schedule: in(0), Retry: retry}
 	})
 	metrics := freeAddr(t)
@@ -147,16 +147,17 @@ func TestRelayStopsClaimingWhileTheHostIsDown(t *testing.T) {
 	if n := requests.Load(); n > 12+opened() {
 		t.Errorf("%d requests while the host was down", n)
 	}
+	probes, failed := opened()-1, int64(0)
 	for _, e := range s.list(&carillonv1.ListExecutionsRequest{Queue: "down", PageSize: 1000}) {
-		failed := 0
 		for _, a := range s.execution(e.GetId()).GetAttempts() {
 			if a.GetOutcome() == carillonv1.Outcome_OUTCOME_FAILED {
 				failed++
 			}
 		}
-		if failed > 1 {
-			t.Errorf("%s has failed %d times", e.GetId(), failed)
-		}
+	}
+	// Only the three requests that opened the breaker and up to three beside them cost an attempt. They may include retries.
+	if n := requests.Load(); failed > min(6, n-probes) {
+		t.Errorf("%d attempts have failed after %d requests, of which %d were probes", failed, n, probes)
 	}
 	up.Store(true)
 	await(t, "all have succeeded", func() bool {

@@ -79,8 +79,13 @@ test: test-binary ## Run all Go tests (needs bash, curl and jq)
 	$(GO_TEST) -p 2 $(FIRST) $(if $(RACE_FLAG),$(filter-out $(RACE),$(PACKAGES)),./...)
 	$(if $(RACE_FLAG),$(MAKE) test-race)
 
-check-release: ## Run the long tests: fresh seeds, drills, full-size cases and the rolling upgrade (needs the git history)
-	$(MAKE) -j1 --keep-going sim cases upgrade-test drills
+# The drills mostly wait, so the pure packages run beside them. sim runs alone, because its number of seeds depends on its speed.
+check-release: sim ## Run the long tests: fresh seeds, drills, full-size cases and the rolling upgrade (needs the git history)
+	$(MAKE) -j2 --keep-going cases-pure check-release-real-time
+
+.PHONY: check-release-real-time
+check-release-real-time:
+	$(MAKE) -j1 --keep-going drills upgrade-test cases-real-time
 
 test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initdb, postgres and mysqld)
 	$(GO_TEST) -tags databases ./client/sqljobs/...
@@ -141,8 +146,16 @@ drill-applications: test-binary build-ts ## Deploy the Django and Node examples 
 drill-orders: test-binary build-example-node ## Run 1,000 orders through the examples' durable steps, with kills, a split and a deploy (needs what test-examples does)
 	$(GO_TEST) -tags sdks,applications -v -run '^TestOrderDrill' ./integration/sdk
 
-cases: test-binary ## Run all Go tests at full size and with fresh seeds
-	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 2 ./fsm $(filter-out ./fsm ./integration,$(PACKAGES)); status=$$?; \
+cases: ## Run all Go tests at full size and with fresh seeds
+	$(MAKE) -j1 --keep-going cases-pure cases-real-time
+
+# These tests have no timeouts in real time, so they can give way to any others.
+.PHONY: cases-pure cases-real-time
+cases-pure:
+	CARILLON_CASES=full nice -n 19 env $(GO_TEST) -timeout 3h -p 2 $(PURE)
+
+cases-real-time: test-binary
+	CARILLON_CASES=full $(GO_TEST) -timeout 1h -p 2 $(filter-out $(PURE) ./integration,$(PACKAGES)); status=$$?; \
 	  CARILLON_CASES=full $(GO_TEST) -timeout 3h -v ./integration && exit $$status
 
 FUZZTIME ?= 30s

@@ -66,6 +66,8 @@ type orderDrill struct {
 	installed map[string][2]version
 	version   int
 	workers   []*shopWorker
+	// killed has the process ids of the killed workers.
+	killed []int
 	// The orders below decided have had their signal.
 	placed, decided int
 }
@@ -148,9 +150,17 @@ func (d *orderDrill) suspensions() (names []string) {
 func (d *orderDrill) killWorkers(resume func()) {
 	for _, w := range d.workers {
 		w.kill(d.t)
+		d.killed = append(d.killed, w.cmd.Process.Pid)
 	}
 	resume()
 	d.startWorkers()
+}
+
+// failedWithItsWorker reports whether an attempt was failed by the lease process of a killed Python worker, which does not let leases
+// expire. The error depends on whether the task reacts to its interruption before its own process is killed.
+func (d *orderDrill) failedWithItsWorker(a *carillonv1.Attempt) bool {
+	wasKilled := slices.ContainsFunc(d.killed, func(pid int) bool { return strings.HasSuffix(a.GetWorker(), fmt.Sprint("-", pid)) })
+	return wasKilled && (a.GetError() == "the task's process was killed (lease_lost)" || a.GetError() == "interrupted: lease_lost")
 }
 
 // killLeader kills the node that leads the latest order's shard, and restarts it once another has taken over.
@@ -251,8 +261,7 @@ func (d *orderDrill) verifyOrder(i int, ledger map[effect]string, counts map[str
 	}
 	for _, a := range e.GetAttempts() {
 		counts["attempts with "+a.GetOutcome().String()]++
-		// Python's lease process outlives a killed worker, and reports its tasks as failed instead of letting their leases expire.
-		if a.GetOutcome() == carillonv1.Outcome_OUTCOME_FAILED && a.GetError() != "the task's process was killed (lease_lost)" {
+		if a.GetOutcome() == carillonv1.Outcome_OUTCOME_FAILED && !d.failedWithItsWorker(a) {
 			d.t.Errorf("a fault failed an attempt of %s: %v", id, a)
 		}
 	}

@@ -85,7 +85,7 @@ check-release: sim ## Run the long tests: fresh seeds, drills, full-size cases a
 
 .PHONY: check-release-real-time
 check-release-real-time:
-	$(MAKE) -j1 --keep-going drills upgrade-test cases-real-time
+	$(MAKE) -j1 --keep-going upgrade-test drills cases-real-time
 
 test-databases: ## Test the outbox and Once on PostgreSQL and MySQL (needs initdb, postgres and mysqld)
 	$(GO_TEST) -tags databases ./client/sqljobs/...
@@ -127,8 +127,11 @@ SIM_FOR ?= 60s
 sim: ## Simulate clusters with injected faults and with lasting partitions, each with fresh seeds for SIM_FOR (60s)
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
+drills: drill-crashes drill-orders drill-production drill-disks drill-partitions drill-applications ## Run all the drills below
+
+.PHONY: drill-crashes
 DRILL_FOR ?= 3m
-drills: test-binary drill-production drill-disks drill-partitions drill-applications drill-orders ## Run the production, disk, partition, application and order drills, then the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (3m; needs PostgreSQL)
+drill-crashes: test-binary ## Run the crash and failover drills with fresh seeds, repeating their rounds for DRILL_FOR (3m; needs PostgreSQL)
 	CARILLON_DRILL=$(DRILL_FOR) $(GO_TEST) -timeout 3h -v -run 'Crash|Drill' ./integration
 
 drill-production: test-binary ## Create two regions with cluster init, and run the runbook's recoveries under load (needs minio)

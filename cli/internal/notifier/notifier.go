@@ -28,7 +28,7 @@ func Flags() []flags.Flag {
 	const general, email = "notifications:", "email:"
 	return []flags.Flag{
 		flags.String("slack-url", "Post to this Slack-compatible webhook `URL`; it is a secret, so prefer the variable").FromEnv().In(general),
-		flags.String("slack-url-file", "`FILE` with that URL; read again for each message").In(general),
+		flags.String("slack-url-file", "`FILE` with the Slack URL; read for each message").In(general),
 		flags.String("notify-command", "Run this shell `COMMAND` with each notification on standard input").In(general),
 		flags.String("console-url", "`URL` of the web console in links").DefaultText("the server's address").FromEnv().In(general),
 		flags.Duration("repeat-interval", "Report a job's further problems at most once per `DURATION`").Default(notify.DefaultRepeatInterval).In(general),

@@ -191,8 +191,8 @@ func (c *testCluster) totals() map[string]uint64 {
 }
 
 func TestPartitionKeepsEveryJobAndTheMachineContinues(t *testing.T) {
-	const forgetsInOneShard = 10874924154821474315
-	for _, seed := range append(seeds(t, 5), forgetsInOneShard) {
+	const forgetsInOneShard, twoRulesWithOneVersion = 10874924154821474315, 16054030326394265199
+	for _, seed := range append(seeds(t, 5), forgetsInOneShard, twoRulesWithOneVersion) {
 		for _, counts := range [][3]int{{1, 4, 3}, {3, 3, 1}, {3, 2, 5}, {4, 1, 2}} {
 			t.Run(fmt.Sprintf("seed=%d/shards=%v", seed, counts), func(t *testing.T) {
 				c := newTestCluster(seed, counts[0])
@@ -330,6 +330,24 @@ func TestPartitionReleasesJobsWhosePauseHasEndedInAnotherShard(t *testing.T) {
 	c = c.restore(t, 2)
 	if c.finishTasks(t); c.job(id).Parked || ReadQueue(c.shards[0].s, "q").Version != 2 {
 		t.Errorf("the job is %v, and its queue %v", c.job(id), ReadQueue(c.shards[0].s, "q"))
+	}
+}
+
+func TestPartitionLeavesAPauseTheIDOfItsOwnReleaseTask(t *testing.T) {
+	c := newTestCluster(1, 2)
+	for i, tenant := range []string{"t", "other"} {
+		c.shards[i].entry(&storagev1.Command{PutPauseRule: &storagev1.PauseRule{Id: "r", Version: 1, Tenant: tenant}})
+	}
+	id := c.jobIn(0, "a")
+	c.create(id, false)
+	if c.fireAll(); !c.job(id).Parked {
+		t.Fatal("the job is not parked")
+	}
+	c = c.restore(t, 1)
+	c.finishTasks(t)
+	c.shards[0].entry(&storagev1.Command{PutPauseRule: &storagev1.PauseRule{Id: "r", Version: 2, Deleted: true}})
+	if c.finishTasks(t); c.job(id).Parked || len(Tasks(c.shards[0].s)) != 2 {
+		t.Errorf("the job is %v, and the tasks are %v", c.job(id), Tasks(c.shards[0].s))
 	}
 }
 

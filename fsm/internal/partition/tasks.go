@@ -70,7 +70,7 @@ func (p *Partition) writeTasks(t *target, settings []*settingRow) {
 	slices.SortStableFunc(tasks, func(x, y *storagev1.Task) int {
 		return cmp.Or(cmp.Compare(x.CreatedMs, y.CreatedMs), cmp.Compare(x.EndedOrder, y.EndedOrder))
 	})
-	taken := map[string]bool{}
+	taken := reservedTaskIDs(settings)
 	for i, task := range tasks {
 		if task.Kind == storagev1.TaskKind_TASK_KIND_RELEASE {
 			task.EndedOrder = uint64(i) + 1
@@ -82,6 +82,18 @@ func (p *Partition) writeTasks(t *target, settings []*settingRow) {
 		taken[task.Id] = true
 		t.putTask(task)
 	}
+}
+
+// reservedTaskIDs returns the ids of the release tasks that the pauses in effect will start when they end. Each would overwrite
+// a task with its id.
+func reservedTaskIDs(settings []*settingRow) map[string]bool {
+	ids := map[string]bool{}
+	for _, row := range settings {
+		if row.pause.Holds {
+			ids[row.pause.ReleaseTask(row.pause.Resume, 0).Id] = true
+		}
+	}
+	return ids
 }
 
 // requestOf returns a string that is equal for the parts of one operation.

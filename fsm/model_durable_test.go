@@ -72,9 +72,9 @@ type modelEntry struct {
 	// signals and children are the sources of a wait. It has at most one child, since those that end together have no specified order.
 	signals, children []string
 	child             *modelJob
-	// finishedAt is a time, and createdIn and finishedIn are log indexes.
-	finishedAt            int64
-	createdIn, finishedIn uint64
+	finishedAt        int64
+	// The orders come from next. Log indexes would tie, because the model predicts some outcomes before it applies their command.
+	createOrder, finishOrder uint64
 }
 
 func (x *modelEntry) isPending() bool { return x.state == "pending" }
@@ -108,13 +108,13 @@ func (j *modelJournal) find(name string, isSignal bool) *modelEntry {
 func (j *modelJournal) outcome(x *modelEntry, now int64) entryView {
 	sources := slices.DeleteFunc(slices.Clone(j.entries), func(s *modelEntry) bool {
 		isNamed := s.kind == entrySignal && slices.Contains(x.signals, s.name) || s.kind == entryChild && slices.Contains(x.children, s.name)
-		return !isNamed || s.isPending() || s.finishedIn > x.createdIn && x.deadline != 0 && s.finishedAt >= x.deadline
+		return !isNamed || s.isPending() || s.finishOrder > x.createOrder && x.deadline != 0 && s.finishedAt >= x.deadline
 	})
 	v := x.entryView
 	switch {
 	case !x.isPending():
 	case len(sources) > 0:
-		first := slices.MinFunc(sources, func(a, b *modelEntry) int { return cmp.Compare(a.finishedIn, b.finishedIn) })
+		first := slices.MinFunc(sources, func(a, b *modelEntry) int { return cmp.Compare(a.finishOrder, b.finishOrder) })
 		if v.state, v.source = "done", first.name; first.kind == entrySignal {
 			v.value = first.value
 		}
@@ -193,7 +193,7 @@ func (m *modelTest) record(e *modelExecution) {
 
 func (m *modelTest) addEntry(e *modelExecution, cmd *storagev1.Command) {
 	j, w := m.journalOf(e), cmd.JournalWrites.Items[0]
-	x := &modelEntry{entryView: entryView{kind: w.Kind, name: w.Name, state: "pending"}, signals: w.Signals, children: w.Children, createdIn: m.index}
+	x := &modelEntry{entryView: entryView{kind: w.Kind, name: w.Name, state: "pending"}, signals: w.Signals, children: w.Children, createOrder: m.next()}
 	switch {
 	case w.HasDelay:
 		x.deadline = m.now + w.DelayMs
@@ -270,7 +270,7 @@ func (m *modelTest) signal(e *modelExecution) {
 	default:
 		m.must(cmd)
 		v := entryView{kind: entrySignal, name: name, state: "done", value: payload}
-		j.entries = append(j.entries, &modelEntry{entryView: v, finishedAt: m.now, finishedIn: m.index})
+		j.entries = append(j.entries, &modelEntry{entryView: v, finishedAt: m.now, finishOrder: m.next()})
 		if e.isSuspended() && slices.ContainsFunc(e.awaited, func(x *modelEntry) bool { return slices.Contains(x.signals, name) }) {
 			m.reached["resumed by a signal"]++
 			e.state = "ready"
@@ -335,7 +335,7 @@ func (m *modelTest) reportToParent(e *modelExecution) {
 	entries := m.journalOf(parent).entries
 	x := entries[slices.IndexFunc(entries, func(x *modelEntry) bool { return x.child == e.job })]
 	x.state = cmp.Or(map[string]string{"succeeded": "done", "cancelled": "cancelled"}[e.state], "failed")
-	x.value, x.finishedAt, x.finishedIn = e.result, m.now, m.index
+	x.value, x.finishedAt, x.finishOrder = e.result, m.now, m.next()
 	m.reached["child "+x.state]++
 	isAwaited := slices.ContainsFunc(parent.awaited, func(other *modelEntry) bool { return other == x || slices.Contains(other.children, x.name) })
 	if parent.isSuspended() && isAwaited && (!parent.awaitsAll || !slices.ContainsFunc(parent.awaited, (*modelEntry).isPending)) {

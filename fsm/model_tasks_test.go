@@ -55,6 +55,8 @@ func (m *modelTest) filterTask() {
 		want = m.cancelAll(jobs, dryRun)
 	} else if kind == cancelKind {
 		ready, matched := m.executionsIn("ready"), m.cancellable(jobs)
+		// In a run that has not started, a cleanup step can be leased only until the task reaches the run.
+		ready = slices.DeleteFunc(ready, func(e *modelExecution) bool { return e.cleansUp && !e.run.needsCleanup })
 		want = m.cancelAll(jobs, dryRun)
 		m.claimAtMost(MaxBatch, ready[:min(len(ready), 3)]) // moves executions behind the task's cursor
 		if dryRun {

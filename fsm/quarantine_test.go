@@ -250,11 +250,12 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()
 		r.release(asRun, r.now, 2)
-		// A strict time limit that ran out during the outage allows no further attempt, and a run that had timed out ends with its leases.
+		// A strict time limit that ran out during the outage allows no further attempt. A run that had timed out, or whose step was asked
+		// to stop, fails when its leases end.
 		dead, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD}, nil, 1<<20, 1<<20)
 		for _, e := range dead {
-			policy, hadTimedOut := spec.RetryOf(e), strings.HasPrefix(e.Error, "run timed out")
-			if e.FinishedMs >= r.now && (hadTimedOut || policy.GetStrictMaxElapsed() && policy.MaxElapsedMs <= bound.HourMS) {
+			policy, wasStopping := spec.RetryOf(e), strings.HasPrefix(e.Error, "run timed out") || strings.HasSuffix(e.Error, "failed: cancelled")
+			if e.FinishedMs >= r.now && (wasStopping || policy.GetStrictMaxElapsed() && policy.MaxElapsedMs <= bound.HourMS) {
 				before.Dead++
 			}
 		}

@@ -80,6 +80,7 @@ func (m *modelTest) pauseBySettings() {
 	for _, task := range Tasks(m.s) {
 		m.finishTask(task)
 	}
+	m.followEarlyExpiries()
 }
 
 // forgetSettings deletes the queue's settings and removes their tombstone. A delayed pause must not bring them back.

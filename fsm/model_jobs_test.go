@@ -274,6 +274,7 @@ func (m *modelTest) pause(j *modelJob) {
 func (m *modelTest) resume(j *modelJob) {
 	j.state = "active"
 	m.finishTask(m.must(setState(j, storagev1.JobState_JOB_STATE_ACTIVE)).Task)
+	m.followEarlyExpiries()
 	if j.oneShot {
 		return
 	}

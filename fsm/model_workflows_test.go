@@ -89,6 +89,16 @@ func (m *modelTest) expireIfLate(e *modelExecution) bool {
 	return e.state == "expired"
 }
 
+// followEarlyExpiries lets the end of a pause expire late executions before their timers fire. It does so for those that the
+// pause has moved to held rows, which the model does not track.
+func (m *modelTest) followEarlyExpiries() {
+	for _, e := range m.executions {
+		if e.isLateAt(m.now) && state(m.find(e).State) == "expired" {
+			e.state = "expired"
+		}
+	}
+}
+
 // finish lets every retention pass while work is unfinished, completes that work, and lets them pass again.
 func (m *modelTest) finish() {
 	for _, j := range m.existingJobs() {

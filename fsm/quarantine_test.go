@@ -245,7 +245,8 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 }
 
 func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
-	for _, seed := range seeds(t, 5) {
+	const stepAskedToStop = 8821940463644248238
+	for _, seed := range append(seeds(t, 5), stepAskedToStop) {
 		r := newRestorable(t, seed, 250)
 		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()

@@ -30,6 +30,8 @@ type cluster struct {
 	lapse func(t *testing.T, p Plane)
 	// fill makes as many queues as there may be.
 	fill func(t *testing.T)
+	// stall makes requests wait for a quorum that never comes. Requests to Memory never wait, so it does nothing there.
+	stall func(t *testing.T)
 }
 
 // both runs a specification over both implementations.
@@ -58,6 +60,7 @@ func memoryCluster() cluster {
 		open:  func(*testing.T) Plane { return m.Plane() },
 		plant: func(_ *testing.T, r LeaderRecord) { m.PlantLeader(r) },
 		lapse: func(_ *testing.T, p Plane) { p.(*MemoryPlane).Lapse() },
+		stall: func(*testing.T) {},
 		fill: func(t *testing.T) {
 			for i := range MaxSettings {
 				_, err := m.Plane().PutSetting(t.Context(), queue(fmt.Sprintf("q%d", i), 0, ""), 0)
@@ -101,6 +104,11 @@ func clusterOf(server *Server, open func(t *testing.T) Plane) cluster {
 		},
 		lapse: func(t *testing.T, p Plane) {
 			_, err := server.Client().Revoke(t.Context(), p.(*Etcd).session.current())
+			must(t, err)
+		},
+		stall: func(t *testing.T) {
+			// A majority of two voters needs the second one, which never starts.
+			_, err := server.Client().MemberAdd(t.Context(), []string{"https://" + freeAddr(t)})
 			must(t, err)
 		},
 		fill: func(t *testing.T) {
@@ -621,14 +629,17 @@ func TestHealthOfAWorkingPlane(t *testing.T) {
 func TestARequestEndsWithItsContext(t *testing.T) {
 	everywhere(t, func(t *testing.T, c cluster) {
 		p := openRegistered(t, c, "a")
+		// A working etcd member can answer a request before it notices that the context has ended.
+		c.stall(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := p.Map(ctx)
-		wantError(t, err, ErrUnavailable)
-		_, err = p.AcquireLeaders(ctx, []LeaderClaim{{Shard: 1, Epoch: 6}})
-		wantError(t, err, ErrUnavailable)
-		_, err = p.PutSetting(ctx, queue("q", 0, ""), 0)
-		wantError(t, err, ErrUnavailable)
+		_, mapErr := p.Map(ctx)
+		_, acquireErr := p.AcquireLeaders(ctx, []LeaderClaim{{Shard: 1, Epoch: 6}})
+		_, putErr := p.PutSetting(ctx, queue("q", 0, ""), 0)
+		for _, err := range []error{mapErr, acquireErr, putErr} {
+			wantError(t, err, ErrUnavailable)
+			wantError(t, err, context.Canceled)
+		}
 		equal(t, p.Health(ctx).Quorum, false)
 	})
 }

@@ -245,17 +245,32 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 }
 
 func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
-	const stepAskedToStop = 8821940463644248238
-	for _, seed := range append(seeds(t, 5), stepAskedToStop) {
+	const stepAskedToStop, itemAskedToStop, readyStepOfCancelledRun = 8821940463644248238, 12824045045980479923, 1447743608092278101
+	for _, seed := range append(seeds(t, 5), stepAskedToStop, itemAskedToStop, readyStepOfCancelledRun) {
 		r := newRestorable(t, seed, 250)
 		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()
+		hasStoppingStep := map[Identity]bool{}
+		ScanLeases(r.s, func(e *storagev1.Execution) bool {
+			if rows.IsStep(e) && e.CancelRequested {
+				hasStoppingStep[keys.RunIdentity(IdentityOf(e))] = true
+			}
+			return true
+		})
+		// The ready steps of such a run may end with it.
+		ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
+		for _, e := range ready {
+			if rows.IsStep(e) && hasStoppingStep[keys.RunIdentity(IdentityOf(e))] && before.Ready > 0 {
+				before.Ready--
+			}
+		}
 		r.release(asRun, r.now, 2)
 		// A strict time limit that ran out during the outage allows no further attempt. A run that had timed out, or whose step was asked
 		// to stop, fails when its leases end.
 		dead, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD}, nil, 1<<20, 1<<20)
 		for _, e := range dead {
-			policy, wasStopping := spec.RetryOf(e), strings.HasPrefix(e.Error, "run timed out") || strings.HasSuffix(e.Error, "failed: cancelled")
+			policy := spec.RetryOf(e)
+			wasStopping := strings.HasPrefix(e.Error, "run timed out") || !rows.IsStep(e) && hasStoppingStep[keys.RunIdentity(IdentityOf(e))]
 			if e.FinishedMs >= r.now && (wasStopping || policy.GetStrictMaxElapsed() && policy.MaxElapsedMs <= bound.HourMS) {
 				before.Dead++
 			}

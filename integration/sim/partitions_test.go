@@ -40,6 +40,7 @@ func TestPartialPartitions(t *testing.T) {
 		for seed := range uint64(30) {
 			run(seed + 1)
 		}
+		run(602001536216) // two of five nodes are cut off, and their workers must move
 	}
 }
 
@@ -122,7 +123,8 @@ func (r *partitionRun) lacksQuorum(shard control.Shard) bool {
 	})
 }
 
-// keepLease is a busy worker. It leaves its node only if a heartbeat fails and the node has no path to the majority.
+// keepLease is a busy worker. It leaves its node only if a heartbeat fails and the node has no path to the majority. Like the SDKs, it
+// then takes the next address.
 func (r *partitionRun) keepLease(e *storagev1.Execution, n *node) {
 	n.spawn(func() {
 		ctx, cancel := env{n}.WithTimeout(context.Background(), 2*time.Second)
@@ -137,7 +139,7 @@ func (r *partitionRun) keepLease(e *storagev1.Execution, n *node) {
 		case err == nil:
 			pause = partitionLeaseMS / 3 * millisecond
 		case !slices.Contains(r.connected, n):
-			next = r.nodes[r.rng.IntN(len(r.nodes))]
+			next = r.nodes[(slices.Index(r.nodes, n)+1)%len(r.nodes)]
 		}
 		r.after(pause, func() { r.keepLease(e, next) })
 	})

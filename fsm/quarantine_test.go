@@ -246,7 +246,8 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 
 func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 	const stepAskedToStop, itemAskedToStop, readyStepOfCancelledRun = 8821940463644248238, 12824045045980479923, 1447743608092278101
-	for _, seed := range append(seeds(t, 5), stepAskedToStop, itemAskedToStop, readyStepOfCancelledRun) {
+	const runCancelledByLastEntry = 15589928386277183399
+	for _, seed := range append(seeds(t, 5), stepAskedToStop, itemAskedToStop, readyStepOfCancelledRun, runCancelledByLastEntry) {
 		r := newRestorable(t, seed, 250)
 		r.restore(bound.HourMS)
 		before := r.m.Meta().CloneVT()
@@ -257,10 +258,13 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 			}
 			return true
 		})
-		// The ready steps of such a run may end with it.
+		// The ready steps of such a run may end with it, as may those of a run that has stopped and has not told its steps yet.
 		ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
 		for _, e := range ready {
-			if rows.IsStep(e) && hasStoppingStep[keys.RunIdentity(IdentityOf(e))] && before.Ready > 0 {
+			if !rows.IsStep(e) || before.Ready == 0 {
+				continue
+			}
+			if run := keys.RunIdentity(IdentityOf(e)); hasStoppingStep[run] || rows.ReadRun(r.s, &run).GetStopped() && !e.CleansUp {
 				before.Ready--
 			}
 		}

@@ -258,7 +258,8 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 			}
 			return true
 		})
-		// The ready steps of such a run may end with it, as may those of a run that has stopped and has not told its steps yet.
+		// Ready steps may end with a run that has stopped, or that has asked a step to stop. The list includes held steps, which Ready does
+		// not count, so the subtraction stops at zero.
 		ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
 		for _, e := range ready {
 			if !rows.IsStep(e) || before.Ready == 0 {

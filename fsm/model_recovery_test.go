@@ -93,9 +93,6 @@ func (e *modelExecution) release(mode storagev1.ReleaseMode) {
 		e.state = "cancelled"
 	case mode == asDeadLetters:
 		e.die(storagev1.DeadReason_DEAD_REASON_RESTORED)
-		if e.job.oneShot && e.id == e.job.ownExecution() && !e.hasStarted && e.progress == nil {
-			e.job.startDeadline = 0 // the dead letter loses it, and holds the job's only template
-		}
 	case mode == asSkip:
 		if e.state = "skipped"; e.id == e.job.ownExecution() && e.job.state == "active" {
 			e.job.state = "exhausted"

@@ -123,3 +123,7 @@ const JournalLevel = 4
 
 // ForgetSettingsLevel is the level from which the tombstones of settings can be removed.
 const ForgetSettingsLevel = 4
+
+// KeptStartDeadlineLevel is the level from which a restored dead letter keeps the start deadline in its template, and a requeue exempts
+// it from that deadline.
+const KeptStartDeadlineLevel = 4

@@ -75,7 +75,7 @@ func isIdle(run *storagev1.Run) bool { return run.WakeMs == 0 && !rows.HasLiveIt
 // startDeadlineOf is rows.StartDeadline, which also applies to a run until one of its steps has been leased.
 func startDeadlineOf(r rows.Reader, e *storagev1.Execution) (atMS int64, ok bool) {
 	atMS, ok = rows.StartDeadline(e)
-	if isRunning(e) && e.Template.GetStartDeadlineMs() > 0 {
+	if isRunning(e) && rows.HasStartDeadline(e) {
 		run := readRun(r, keys.RunIdentity(keys.IdentityOf(e)))
 		ok = run != nil && !run.Stopped && !run.Delivered
 	}

@@ -66,6 +66,9 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	e.Blocks, e.Tracked = false, false
 	changed := q.change(e, j, d)
 	e.Restored = false
+	if e.FirstStartedMs == 0 && q.Tx.Meta.Level >= bound.KeptStartDeadlineLevel {
+		e.IgnoresStartDeadline = true // a restore made it a dead letter, and the operator wants it to run however late it is
+	}
 	if !e.OneShot && slices.Contains(changed, "queue") {
 		q.notePurge(e, false) // the other queue may keep its history for a shorter time
 		if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL && q.Tx.Meta.Level >= bound.RecoveryLevel {

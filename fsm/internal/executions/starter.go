@@ -133,7 +133,7 @@ func (s *Starter) expireLateRun(e *storagev1.Execution) bool {
 	id := rows.OwnerOf(run.Run, run.ID)
 	key := keys.OfExecution(keys.KindHeld, &id)
 	owner := rows.ExecutionAt(s.Tx, key)
-	if owner.GetTemplate().GetStartDeadlineMs() == 0 {
+	if !rows.HasStartDeadline(owner) {
 		return false
 	}
 	if deadline, _ := rows.StartDeadline(owner); s.Tx.Stamp < deadline {

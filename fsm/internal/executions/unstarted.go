@@ -84,6 +84,9 @@ func (s *Store) ReplaceTemplate(key []byte, e *storagev1.Execution, t *storagev1
 		// Time spent in another queue must not make this one shed load.
 		e.ReadyMs = s.Tx.Meta.ClockMs
 	}
+	if t.StartDeadlineMs != old.GetStartDeadlineMs() {
+		e.IgnoresStartDeadline = false // a requeue exempted it only from the old deadline
+	}
 	e.Template = t
 	s.armStartDeadline(e)
 	e.FirstStartedMs = begunMS

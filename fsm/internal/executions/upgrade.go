@@ -28,7 +28,7 @@ func (tr *Tracker) trackUpgradeWait(e *storagev1.Execution, c *storagev1.Complet
 	e.UpgradeWaitStartedMs = cmp.Or(e.UpgradeWaitStartedMs, tr.Tx.Stamp)
 	waited := max(tr.Tx.Stamp-e.UpgradeWaitStartedMs, 0)
 	left := c.WaitForUpgradeMs - waited
-	if deadline, _ := rows.StartDeadline(e); e.Template.GetStartDeadlineMs() > 0 && e.Attempt == 1 {
+	if deadline, _ := rows.StartDeadline(e); rows.HasStartDeadline(e) && e.Attempt == 1 {
 		left = min(left, deadline-tr.Tx.Stamp) // no handler has begun yet
 	}
 	return min(max(waited/4, minUpgradeDelayMS), maxUpgradeDelayMS, max(left, 0))

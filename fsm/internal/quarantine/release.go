@@ -341,11 +341,12 @@ func markRestored(e *storagev1.Execution) {
 // Hold makes e, which has no row and may already have run, a dead letter for an operator to review.
 func Hold(s *executions.Store, e *storagev1.Execution) {
 	markRestored(e)
-	// Other dead letters have started, so a start deadline never stops their requeue.
 	if at, ok := rows.StartDeadline(e); ok {
 		id := keys.IdentityOf(e)
 		s.Timers.Drop(keys.ExecutionTimer(at, keys.TimerStartDeadline, &id))
-		e.Template.StartDeadlineMs = 0
+		if s.Tx.Meta.Level < bound.KeptStartDeadlineLevel {
+			e.Template.StartDeadlineMs = 0 // otherwise a requeue would expire it
+		}
 	}
 	if !rows.IsStep(e) {
 		s.Tx.Meta.RestoredDeadTotal++

@@ -86,10 +86,14 @@ func RetryTime(key, value []byte) int64 {
 	return at
 }
 
+// HasStartDeadline reports whether a start deadline applies to e, or did until it started. e may be nil.
+func HasStartDeadline(e *storagev1.Execution) bool {
+	return e.GetTemplate().GetStartDeadlineMs() > 0 && !e.IgnoresStartDeadline
+}
+
 // StartDeadline is when e expires unless it has started.
 func StartDeadline(e *storagev1.Execution) (atMS int64, ok bool) {
-	limit := e.Template.GetStartDeadlineMs()
-	return e.NominalMs + e.OffsetMs + limit, limit > 0 && e.FirstStartedMs == 0
+	return e.NominalMs + e.OffsetMs + e.Template.GetStartDeadlineMs(), HasStartDeadline(e) && e.FirstStartedMs == 0
 }
 
 // IsUnstarted reports whether e is ready, held or blocked, and has never been leased.

@@ -2893,9 +2893,11 @@ type Execution struct {
 	// Level 4. Set while the execution is RETRYING because it waits for entries of its journal.
 	Suspension *Suspension `protobuf:"bytes,74,opt,name=suspension,proto3" json:"suspension,omitempty"`
 	// Level 4. Set for the scheduled execution of a child job.
-	Parent        *Parent `protobuf:"bytes,75,opt,name=parent,proto3" json:"parent,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Parent *Parent `protobuf:"bytes,75,opt,name=parent,proto3" json:"parent,omitempty"`
+	// Level 4. Set if the execution was requeued before it had started. The start deadline of its template then does not apply to it.
+	IgnoresStartDeadline bool `protobuf:"varint,76,opt,name=ignores_start_deadline,json=ignoresStartDeadline,proto3" json:"ignores_start_deadline,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -3297,6 +3299,13 @@ func (x *Execution) GetParent() *Parent {
 		return x.Parent
 	}
 	return nil
+}
+
+func (x *Execution) GetIgnoresStartDeadline() bool {
+	if x != nil {
+		return x.IgnoresStartDeadline
+	}
+	return false
 }
 
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
@@ -7448,7 +7457,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xef\x0f\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xa5\x10\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7515,7 +7524,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"suspension\x18J \x01(\v2\x1f.carillon.storage.v1.SuspensionR\n" +
 	"suspension\x123\n" +
-	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\"\x91\x01\n" +
+	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x124\n" +
+	"\x16ignores_start_deadline\x18L \x01(\bR\x14ignoresStartDeadline\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +

@@ -83,6 +83,27 @@ func TestAFailoverAndARestoreKeepTheProtections(t *testing.T) {
 	other.hasJobs("kept-", 10)
 }
 
+func TestAPlainBackupOfAnEncryptedClusterCausesAWarning(t *testing.T) {
+	parallel(t)
+	key := []string{"--encryption-key-file", writeKeyFile(t, 1)}
+	encrypted := recoveryCLI{server: startServer(t, t.TempDir(), append([]string{"--shards", "1"}, key...)...)}
+	plain := recoveryCLI{server: startServer(t, t.TempDir(), "--shards", "1")}
+	for name, c := range map[string]struct {
+		cluster recoveryCLI
+		flags   []string
+		warns   bool
+	}{
+		"only the cluster is encrypted": {encrypted, nil, true},
+		"both are encrypted":            {encrypted, key, false},
+		"neither is encrypted":          {plain, nil, false},
+	} {
+		_, stderr, code := c.cluster.run(append([]string{"backup", "create", "--to", t.TempDir()}, c.flags...)...)
+		if code != 0 || strings.Contains(stderr, "but this backup is not") != c.warns {
+			t.Errorf("%s: exit code %d, want 0 and warning=%t\n%s", name, code, c.warns, stderr)
+		}
+	}
+}
+
 func TestARestoredClusterAsksForItsArchiveUntilToldToStop(t *testing.T) {
 	parallel(t)
 	site := newArchiveSite(t)

@@ -76,6 +76,9 @@ func createBackup(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
+	if run.clusterIsEncrypted && !keys.Encrypts() {
+		c.Print.Warnf("the cluster is encrypted at rest, but this backup is not; for an encrypted backup, pass --encryption-key-file or --recipient")
+	}
 	if _, err := c.Client.RecordBackup(ctx, &carillonv1.RecordBackupRequest{Time: timestamppb.New(manifest.Time)}); err != nil {
 		c.Print.Warnf("the backup is complete, but the cluster has not recorded it, so monitoring still shows the previous one: %v", err)
 	}

@@ -41,6 +41,8 @@ type backupRun struct {
 	bytesRead  uint64
 	shardsRead int
 	restarts   int
+	// clusterIsEncrypted is known once the control records have been read.
+	clusterIsEncrypted bool
 }
 
 // create writes a complete backup, or removes what it has written.
@@ -161,6 +163,7 @@ func (r *backupRun) exportControl(ctx context.Context, add func(*carillonv1.Cont
 			return err
 		}
 		for _, record := range page.Records {
+			r.clusterIsEncrypted = r.clusterIsEncrypted || backup.ShowsEncryptionAtRest(record)
 			if err := add(record); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/node/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -19,15 +20,11 @@ const (
 	// archivingRecord says where the cluster is meant to archive. Unlike control.ArchiveRecord, it grants no right to continue an archive.
 	archivingRecord = "archiving"
 	// encryptionRecord exists in every cluster that has reached ClusterSettingsLevel, and in no other.
-	encryptionRecord = "encryption"
+	encryptionRecord = backup.EncryptionRecord
 )
 
 type archiving struct {
 	Location string `json:"location"`
-}
-
-type encryption struct {
-	AtRest bool `json:"at_rest"`
 }
 
 // ClusterSettings are the protections of a cluster.
@@ -90,11 +87,11 @@ func get[T any](ctx context.Context, p control.RecordReader, key string) (value 
 // NoteEncryption records whether a node's data directory is encrypted. The cluster must have reached ClusterSettingsLevel,
 // or be forming at it.
 func NoteEncryption(ctx context.Context, p control.RecordPlane, isEncrypted bool) error {
-	return update(ctx, p, encryptionRecord, func(e *encryption) { e.AtRest = e.AtRest || isEncrypted })
+	return update(ctx, p, encryptionRecord, func(e *backup.Encryption) { e.AtRest = e.AtRest || isEncrypted })
 }
 
 func (c *Records) addEncryption(_ string, value []byte) error {
-	var e encryption
+	var e backup.Encryption
 	err := json.Unmarshal(value, &e)
 	c.Cluster.AreKnown, c.Cluster.Encrypted = true, e.AtRest
 	return err

@@ -86,7 +86,7 @@ func TestUnknownCommandsSuggestTheRightOne(t *testing.T) {
 		"tokens delete": "revoke", "executions rm": "cancel", "cluster remove": "remove-node", "workers delete": "", "cluster start": "",
 		"jobs create --retries 3": "--max-attempts",
 		"retries":                 "'carillon executions retry' or 'carillon dead-letters requeue' or 'carillon jobs create --max-attempts 3'",
-		"jobs --queue mail list":  "", "nonsense": "",
+		"jobs --queue mail list":  "", "nonsense": "", "worker": "work or workers", "jobs DELETE": "delete",
 	} {
 		got := session(t.Context(), nil, strings.Fields(line), nil)
 		_, suggested, _ := strings.Cut(got, "did you mean ")

@@ -33,10 +33,14 @@ var Topics = map[string][]string{
 // 'jobs delete' is no substitute for 'tokens delete'.
 func DidYouMeanCommand(typed string, siblings, all []string, isTopLevel bool) string {
 	typed = strings.ToLower(typed)
-	for _, word := range append([]string{typed, typed + "s", strings.TrimSuffix(typed, "s")}, Synonyms[typed]...) {
-		if slices.Contains(siblings, word) {
-			return question(word)
+	var matches []string
+	for _, words := range [][]string{Synonyms[typed], {typed, typed + "s", strings.TrimSuffix(typed, "s")}} {
+		if i := slices.IndexFunc(words, func(word string) bool { return slices.Contains(siblings, word) }); i >= 0 {
+			matches = append(matches, words[i])
 		}
+	}
+	if len(matches) > 0 {
+		return question(strings.Join(slices.Compact(matches), " or "))
 	}
 	byWord := map[string][]string{}
 	for _, path := range all {

@@ -20,7 +20,7 @@ var Synonyms = map[string][]string{
 	"edit": {"update"}, "set": {"update"}, "change": {"update"},
 	"run": {"trigger"}, "fire": {"trigger"}, "load": {"import"},
 	"start": {"resume", "serve"}, "unpause": {"resume"}, "stop": {"pause", "cancel"}, "suspend": {"pause"},
-	"retry": {"requeue"}, "redrive": {"requeue"}, "daemon": {"serve"},
+	"retry": {"requeue"}, "redrive": {"requeue"}, "daemon": {"serve"}, "worker": {"work"},
 
 	"server": {"--addr", "serve"}, "host": {"--addr"}, "url": {"--addr"}, "address": {"--addr"}, "endpoint": {"--addr"},
 	"after": {"--in"}, "when": {"--at"}, "time": {"--at"}, "interval": {"--every"},

@@ -18,7 +18,8 @@ func TokensCommand() *cmd.Command {
 		Subcommands: []*cmd.Command{
 			{
 				Name: "create", Usage: "Create an API token and print its secret", ArgsUsage: "NAME",
-				Description: "The secret is the only text on standard output, and cannot be shown again.",
+				Description: "The secret is the only text on standard output, and cannot be shown again. Before you redirect it to a\n" +
+					"new file, run 'umask 077' so that other users cannot read it.",
 				Examples: `# Let a service create the jobs of the tenant acme in that tenant's queues, for 30 days.
 					carillon tokens create acme-api --role producer --tenant acme --queue 'acme.*' --ttl 30d > acme-api.token
 					# Give one token two grants.

@@ -23,7 +23,7 @@ func RelayCommand(dial connection.Dialer) *cmd.Command {
 			"response body becomes the result. 401, 408, 425, 429 and 5xx are retried after the job's backoff or\n" +
 			"Retry-After, whichever is longer; 429 and 503 with Retry-After pause all requests. Other 4xx statuses fail\n" +
 			"permanently, but a run of 403, 404 or 405 opens the circuit breaker.\n\n" +
-			"The first SIGINT or SIGTERM lets requests finish within --grace, and the second aborts them. See\n" +
+			"The first SIGINT, SIGTERM or SIGHUP lets requests finish within --grace, and the second aborts them. See\n" +
 			"docs/guides/workers.md.",
 		Examples: `# Post the executions of the hooks queue as signed webhooks.
 			carillon relay --queue hooks --url https://example.com/hook --secret-file hook.secret --detect-json`,

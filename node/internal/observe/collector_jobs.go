@@ -65,6 +65,7 @@ func collectJobs(out chan<- prometheus.Metric, jobs []fsm.MonitoredJob) {
 		send(descSuccessDeadline, float64(max(job.SinceMS, job.LastSuccessMS)+interval.Milliseconds())/1000)
 		send(descJobPaused, boolean(job.Paused))
 	}
-	gauge(out, "carillon_monitored_jobs_omitted", "Monitored jobs in the shards led here that have no series, because their label is not valid or the node has more than 1,000.",
+	gauge(out, "carillon_monitored_jobs_omitted", "Monitored jobs in the shards led here that have no series, because their label is not valid or the node has more than 1,000. "+
+		"A node examines at most 2,000.",
 		float64(len(jobs)-sent))
 }

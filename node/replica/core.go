@@ -258,6 +258,7 @@ func (c *Core) drive(r *replica, w *write) error {
 	for pass := 0; pass < maxPasses && !r.awaitsApply(); pass++ {
 		if r.lead != nil {
 			c.leaders.advanceLease(r)
+			r.advanceTransfer()
 			c.members.advance(r)
 			c.members.advanceDrain(r)
 			if !r.hasResults {

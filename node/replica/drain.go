@@ -36,7 +36,7 @@ func (rc *reconfigurer) finishDrain() {
 }
 
 // TransferLeader transfers the shard's leadership to replica id, if that is a voter and its store is not suspected.
-// Commands stay queued until the transfer completes or an election timeout has passed.
+// Commands stay queued until the transfer completes or times out.
 func (c *Core) TransferLeader(shard uint32, id uint64) {
 	defer c.out.noteStorageError()
 	r := c.replicas.byID[shard]
@@ -47,7 +47,23 @@ func (c *Core) TransferLeader(shard uint32, id uint64) {
 
 // transfer starts transferring the leadership to the replica with id to. Proposals stay queued meanwhile.
 func (rc *reconfigurer) transfer(r *replica, to uint64) {
-	r.transferTicks = electionTicks
-	r.node.TransferLeader(to)
+	if r.transferTo == raft.None {
+		r.transferTicks = electionTicks
+	}
+	r.transferTo = to
+	r.advanceTransfer()
 	rc.replicas.markDirty(r)
+}
+
+// advanceTransfer passes a requested transfer to raft once no entry is in flight. Raft waits only until the successor has the entry, so
+// this replica could step down before applying it, and its commands would fail as ambiguous. The wait ends after half an election
+// timeout, because a slow disk may be the reason for the transfer.
+func (r *replica) advanceTransfer() {
+	if r.transferTo == raft.None || r.inflight != nil && r.transferTicks > electionTicks/2 {
+		return
+	}
+	if r.node.BasicStatus().RaftState == raft.StateLeader { // a follower would forward the request
+		r.node.TransferLeader(r.transferTo)
+	}
+	r.transferTo, r.transferTicks = raft.None, electionTicks
 }

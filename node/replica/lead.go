@@ -97,7 +97,7 @@ func (ls *leaders) takeLead(r *replica) {
 
 // stepDown ends this replica's leadership.
 func (ls *leaders) stepDown(r *replica) {
-	r.transferTicks = 0
+	r.transferTo, r.transferTicks = raft.None, 0
 	ls.stopServing(r, r.notLeader())
 	if r.onlyVoter() && r.floor < maxFloor {
 		r.campaignIn = campaignTicks

@@ -57,7 +57,9 @@ type replica struct {
 	campaignIn int
 	// transferTicks counts down the ticks until a leadership transfer times out. It is 0 if none is in progress.
 	transferTicks int
-	takeOver      takeOver
+	// transferTo is the target of a transfer that waits for the entry in flight, or raft.None.
+	transferTo uint64
+	takeOver   takeOver
 	// candidacyIn counts down the StaggerIntervals to the next candidacy, and is 0 if none is scheduled.
 	// candidacyTries is the number of attempts left, and voteWait the intervals for which the current one has waited
 	// for votes. campaigned is true if this package started the candidacy, rather than raft's election timeout.

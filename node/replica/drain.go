@@ -47,6 +47,9 @@ func (c *Core) TransferLeader(shard uint32, id uint64) {
 
 // transfer starts transferring the leadership to the replica with id to. Proposals stay queued meanwhile.
 func (rc *reconfigurer) transfer(r *replica, to uint64) {
+	if r.node.BasicStatus().LeadTransferee == to {
+		return // raft would ignore the repetition, and keep its timeout
+	}
 	if r.transferTo == raft.None {
 		r.transferTicks = electionTicks
 	}

@@ -76,3 +76,25 @@ func TestATransferStopsWaitingForAStalledEntry(t *testing.T) {
 		t.Errorf("the leader has not stepped down: %v", s.result)
 	}
 }
+
+func TestWritesResumeWhenADelayedTransferTimesOut(t *testing.T) {
+	c := calmCluster(t, 16, 0)
+	leader, followers := c.followers()
+	c.isolate(followers[0])
+	c.propose(leader, 1)
+	c.turn(leader)
+	result := errNoResult
+	leader.core.Propose(Proposal{Shard: 1, Command: request("queued"), Done: func(_ fsm.Result, err error) { result = err }})
+	for tick := range electionTicks + 2 {
+		if tick < electionTicks-2 { // raft ignores the repetitions, so they must not hold back commands for longer
+			leader.core.TransferLeader(1, followers[0].core.replicas.byID[1].id)
+		}
+		c.tick()
+		for range 10 {
+			c.round()
+		}
+	}
+	if result != nil {
+		t.Errorf("the queued command: %v", result)
+	}
+}

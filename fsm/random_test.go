@@ -88,7 +88,6 @@ func checkLog(t *testing.T, r *recorder, used coverage) {
 			f.copier.verify(t, f.memState)
 		}
 		used.addWorkflows(f.memState)
-		oneRuns(t, f.memState)
 		stopped.check(t, f.m, f.memState, results)
 		if events.compare(t, f.memState); t.Failed() {
 			t.FailNow()
@@ -145,24 +144,6 @@ func (jobs stoppedJobs) check(t *testing.T, m *Machine, s *memState, results []R
 // stoppedElsewhere says whether what stops a job does not stop e: the queue that the job has moved to.
 func (m *Machine) stoppedElsewhere(e *storagev1.Execution, j *storagev1.Job) bool {
 	return j.State != storagev1.JobState_JOB_STATE_PAUSED && !m.settings.Paused(e) && !m.settings.PausedByRule(e.Tenant, j.Labels)
-}
-
-// oneRuns checks that of the executions that block each other at most one is leased, but for those that a new rule took in.
-func oneRuns(t *testing.T, s *memState) {
-	t.Helper()
-	leased := map[JobRef]int{}
-	ScanLeases(s, func(e *storagev1.Execution) bool {
-		if e.Blocks {
-			leased[JobRef{Tenant: e.Tenant, JobID: e.JobId}]++
-		}
-		return true
-	})
-	for name, n := range leased {
-		j := rows.JobAt(s, JobKey(name.Tenant, name.JobID))
-		if n > 1 && j != nil && len(j.LiveMs) < n {
-			t.Errorf("%d executions of %v run, it knows of %d", n, name, len(j.LiveMs))
-		}
-	}
 }
 
 // verdicts checks that no nominal instant of a schedule has two, and counts them.

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -22,7 +23,7 @@ func recordGoldenLogs(t *testing.T) {
 	if _, err := os.Stat(goldenPath(fmt.Sprintf("level%d-repair.hash", MaxLevel))); err == nil || MaxLevel <= releasedLevel {
 		t.Fatalf("level %d is already recorded, and the logs of a released level must never change", MaxLevel)
 	}
-	logs := map[string]*recorder{"upgrade": newRecorder(1, 1), "repair": recordRepairs(t)}
+	logs := map[string]*recorder{"upgrade": newRecorder(1, 1), "repair": recordRepairs(t), "durable": recordDurableSteps(t)}
 	logs["upgrade"].history(t, asDeadLetters, 300)
 	logs["upgrade"].expireEverything()
 	logs["upgrade"].seal()
@@ -51,6 +52,24 @@ func recordGoldenLogs(t *testing.T) {
 	used.requireValues(t, storagev1.TaskKind(0), storagev1.ReleaseMode(0), storagev1.RowAction(0))
 }
 
+// recordDurableSteps has durable steps throughout, so that journals meet every incident and finally expire.
+// The other logs have them only at their end.
+func recordDurableSteps(t *testing.T) *recorder {
+	r := newRecorder(3, MaxLevel)
+	r.hasJournals = true
+	r.history(t, asDeadLetters, 200)
+	used := coverage{}
+	used.addJournals(r.s)
+	used.requireValues(t, storagev1.JournalKind(0))
+	r.deleteAndExpireAll()
+	return r
+}
+
+func isJournalIndex(key, _ []byte) bool {
+	_, index, ok := keys.ParseJournal(key)
+	return ok && len(index) == len(key)
+}
+
 // expireEverything runs housekeeping after the longest retention, which is that of audit records.
 func (r *recorder) expireEverything() {
 	r.now += AuditKeptMS + bound.DayMS
@@ -66,7 +85,7 @@ func recordRepairs(t *testing.T) *recorder {
 	left := []func(*memState) bool{without(KindJob, func(key, value []byte) bool {
 		_, j := rows.PeekJob(key, value)
 		return !series.IsOneShot(j) && j.NextMs != 0
-	})}
+	}), without(KindExtended, isJournalIndex), without(KindExpiry, expiryOf(keys.ExpireJournal))}
 	for _, d := range derivedDamages {
 		left = append(left, d.plant)
 	}

@@ -11,9 +11,9 @@ const JobFeaturesLevel = 2
 // its replicas support the new one.
 //
 // Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 to
-// 3 are released and never change. Level 4 is open: it takes every change of behaviour
+// 4 are released and never change. Level 5 is open: it takes every change of behaviour
 // until the next release.
-const MaxLevel = 4
+const MaxLevel = 5
 
 // RecoveryLevel is the level from which:
 //

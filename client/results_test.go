@@ -24,7 +24,7 @@ type slowJob struct {
 	endsAt time.Time
 	// refuse, if set, can fail a call before it waits.
 	refuse func(host string, wait time.Duration) error
-	// ignoresWait imitates a node of the first release. From reusedAt on, if that is set, the job's id names another job.
+	// ignoresWait imitates a node of version 0.1.0. From reusedAt on, if that is set, the job's id names another job.
 	ignoresWait bool
 	reusedAt    time.Time
 

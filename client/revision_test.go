@@ -154,7 +154,7 @@ func TestAJobThatIsTooNewFailsNoOtherJobOfItsBatch(t *testing.T) {
 	})
 }
 
-// The fake server has the API of the first release.
+// The fake server has the API of version 0.1.0.
 func TestAFieldThatTheServerWouldIgnoreIsNotSent(t *testing.T) {
 	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
 		quartz := client.Cron("", "0 15 10 ? * 2-6")

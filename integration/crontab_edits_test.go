@@ -110,7 +110,7 @@ func TestCronCommandsCanReopenTheirStreamsAndLogTheirOutput(t *testing.T) {
 func TestCronReplacesTheSpreadOfAnEarlierReleaseOnlyAfterItsRun(t *testing.T) {
 	parallel(t)
 	s := startCronSite(t)
-	// The id and the labels are those of 84efe05.
+	// The id and the labels are those of version 0.3.0.
 	if _, err := s.api.CreateJob(t.Context(), &carillonv1.JobSpec{
 		Id: "local:echo-72c23148", Queue: "cron@local", Payload: []byte("echo  a"),
 		Labels: map[string]string{"carillon/cron": "local", "carillon/line": "echo-13bcbaed"},

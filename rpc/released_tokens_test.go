@@ -14,7 +14,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// releasedTokens are the tokens that release b177a15 returns with the first page of each list in the test below. Release 1dfba2b
+// releasedTokens are the tokens that version 0.2.0 returns with the first page of each list in the test below. Version 0.1.0
 // has fewer lists, and encodes their tokens in the same way.
 var releasedTokens = [][2]string{
 	{"jobs?", "ASwTvoABli3oAAAAAWpkZWZhdWx0AGIAj__0EQ"},
@@ -93,7 +93,7 @@ func TestTheAuditLogIssuesAndAcceptsItsReleasedToken(t *testing.T) {
 	h := must(NewHandler(newFakeBackend(1), Options{Logger: testLogger(t), AuditReader: &cursors}))
 	current := nextToken(t, h, "audit?page_token="+released+"&")
 	if current != released {
-		t.Errorf("the token is %q, which release b177a15 would reject", current)
+		t.Errorf("the token is %q, which version 0.2.0 would reject", current)
 	}
 	nextToken(t, h, "audit?page_token="+current+"&")
 	if len(cursors) != 2 || cursors[0] != string(secondAuditKey) || cursors[1] != cursors[0] {

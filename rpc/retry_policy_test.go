@@ -11,7 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// The first release stored and hashed an omitted max_delay as if it were one hour.
+// Version 0.1.0 stored and hashed an omitted max_delay as if it were one hour.
 func TestRetryOfACreateStoredWithTheOldMaxDelayGetsItsReceipt(t *testing.T) {
 	s := newScene(t, 1)
 	create := func(maxDelay *durationpb.Duration) *carillonv1.CreateJobResponse {

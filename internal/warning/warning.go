@@ -15,7 +15,7 @@ import (
 // Header is the response header that holds one warning, as a JSON object in printable ASCII.
 const Header = "Carillon-Warning"
 
-// FeaturesHeader is in every response to GetClock from a server that is newer than the first release, and so has warnings and
+// FeaturesHeader is in every response to GetClock from a server that is newer than version 0.1.0, and so has warnings and
 // the other job features. The value is the highest state machine level that the server supports.
 const FeaturesHeader = "Carillon-Max-Level"
 

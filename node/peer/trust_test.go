@@ -45,7 +45,7 @@ func credentialsOfFile(t *testing.T, content string) *Credentials {
 	return c
 }
 
-// releasedCredentials are those of the first release: one CA from the undecoded file, and no intermediate.
+// releasedCredentials are those of version 0.1.0: one CA from the undecoded file, and no intermediate.
 func releasedCredentials(t *testing.T, content string) *Credentials {
 	t.Helper()
 	c, err := NewCredentials(Secret{value: []byte(strings.TrimSpace(content))}, "s1")

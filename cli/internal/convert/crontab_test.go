@@ -284,7 +284,7 @@ func TestAnImpossibleDateIsOnlyAWarning(t *testing.T) {
 	}
 }
 
-// The ids and keys are those that 84efe05 stores for this file.
+// The ids and keys are those that version 0.3.0 stores for this file.
 func TestEntriesKeepTheirReleasedIDs(t *testing.T) {
 	entries, _, err := ReadCrontab("-", []byte("RANDOM_DELAY=9\nMLS_LEVEL=s1\n0 1 * * * echo  a\n0 2 * * * echo b\n0 3 * * * echo b\nA=1\n0 3 * * * echo b\n"),
 		Options{Source: "local"})

@@ -43,7 +43,7 @@ func updateCommand() *cmd.Command {
 // maxUpdateTries is how often an update reads the job again because someone else changed it at the same moment.
 const maxUpdateTries = 5
 
-// updateJob changes what the flags name. Servers of the first release replace a schedule or a retry policy as a whole, so it
+// updateJob changes what the flags name. Servers of version 0.1.0 replace a schedule or a retry policy as a whole, so it
 // applies the flags to the stored values and makes the update conditional on the version that it read.
 func updateJob(ctx context.Context, c *cmd.Call) error {
 	stored, err := storedJob(ctx, c)

@@ -179,7 +179,7 @@ func decodeReport(payload []byte) (r report, err error) {
 			baseRef{in.text(), in.number(), in.time()}, sealRef{in.number(), in.time(), in.shard(), in.shard()},
 		}
 	}
-	if len(in.rest) > 0 { // the first release ends here
+	if len(in.rest) > 0 { // a report of version 0.3.0 ends here
 		r.key = keyState{id: archive.KeyID(in.text()), message: in.text(), pending: map[uint32]string{}}
 		for n := in.number(); n > 0 && in.err == nil; n-- {
 			id := in.shard()

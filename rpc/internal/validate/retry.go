@@ -60,7 +60,7 @@ func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.R
 
 // RaiseDefaultMaxDelay raises a policy's maximum delay to its first delay, unless the requested policy has a maximum of its own.
 //
-// For a job, it must run after the request has been hashed. Hashes cover defaults, and those that the first release stored have a
+// For a job, it must run after the request has been hashed. Hashes cover defaults, and those that version 0.1.0 stored have a
 // maximum of limits.DefaultMaxDelay whatever the first delay. A retry must produce the same hash on every version.
 func RaiseDefaultMaxDelay(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) {
 	if requested.GetMaxDelay() == nil {

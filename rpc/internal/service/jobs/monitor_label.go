@@ -9,7 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
-// parseLabels is labels for a job. A bad value of fsm.MonitorLabel gets only a warning, because the first release accepts any value.
+// parseLabels is labels for a job. A bad value of fsm.MonitorLabel gets only a warning, because version 0.1.0 accepts any value.
 func parseLabels(v *validate.Violations, labels map[string]string) []*storagev1.KeyValue {
 	if value, ok := labels[fsm.MonitorLabel]; ok {
 		if d, err := userinput.ParseDuration(value); err != nil || d < time.Second {

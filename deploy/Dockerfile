@@ -1,12 +1,13 @@
 # Build from the repository's root:
-#   docker build -f deploy/Dockerfile --build-arg VERSION="$(git describe --tags --always)" -t carillon:local .
+#   docker build -f deploy/Dockerfile --build-arg VERSION="$(packaging/version)" -t carillon:local .
 
 FROM --platform=$BUILDPLATFORM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-ARG TARGETOS TARGETARCH VERSION=dev
+# Without VERSION, the binary reports the version of the source but no commit, because .git is not copied.
+ARG TARGETOS TARGETARCH VERSION=""
 RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath \
       -ldflags "-X github.com/carillon-scheduler/carillon/node.Version=$VERSION" -o /out/usr/local/bin/carillon . \
  && install -D -m 644 /etc/ssl/certs/ca-certificates.crt /out/etc/ssl/certs/ca-certificates.crt \

@@ -1,6 +1,6 @@
 # docs/operations/kubernetes.md explains how to install, scale, upgrade and restore a cluster.
 
-# No image is published. Build deploy/Dockerfile and push it to your registry.
+# No image is published. Build deploy/Dockerfile and push it to your registry with its version as the tag.
 image:
   repository: carillon
   tag: local

@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/protobuf/compiler/protogen"
 	"google.golang.org/protobuf/types/pluginpb"
+
+	"github.com/carillon-scheduler/carillon/internal/version"
 )
 
 const introduction = `The REST API of Carillon, a distributed job scheduler.
@@ -52,7 +54,7 @@ type document struct {
 func newDocument(files []*protogen.File) (*document, error) {
 	doc := &document{
 		OpenAPI: "3.0.3",
-		Info:    object{"title": "Carillon", "version": "v1", "description": introduction, "license": license},
+		Info:    object{"title": "Carillon", "version": version.Source, "description": introduction, "license": license},
 		Servers: []object{{"url": "/", "description": "The node that served this document"}},
 		// The empty alternative is a caller with a client certificate, or any caller while authentication is not enforced.
 		Security: []object{{"bearer": []string{}}, {}},

@@ -1,4 +1,4 @@
-{{/* Values that version 0.1.0 lacked need their defaults in the templates too, because --reuse-values ignores values.yaml. */}}
+{{/* Values that Carillon 0.2.0 lacked need their defaults in the templates too, because --reuse-values ignores values.yaml. */}}
 
 {{/* The name of the StatefulSet and of the clients' Service. It leaves room for the suffixes of pod names and revision labels. */}}
 {{- define "carillon.name" -}}

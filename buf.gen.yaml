@@ -18,4 +18,4 @@ plugins:
     out: proto
     opt:
       - paths=source_relative
-      - features=marshal+unmarshal+unmarshal_unsafe+size
+      - features=marshal+unmarshal+size

@@ -1,0 +1,64 @@
+// The messages of version 0.4.0 export UnmarshalVTUnsafe. It is no longer generated, because a second decoder for every message
+// is slow to compile. These methods keep the exports, and behave as UnmarshalVT does. New messages do not need one.
+
+package clusterv1
+
+func (m *Alarm) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ConnectorStatus) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *DiagnoseRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *DiagnoseResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ExportRowsRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ExportRowsResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Failure) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Handover) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *HeldRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *HeldResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Item) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *JoinRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *JoinResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *LeaseRef) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Loads) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Member) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *MeteredTenant) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *MeteredTenants) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *NodeBacklog) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *NodeStatus) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *NodeStatusRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *NodeStatusResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Outcome) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *PartyLoad) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *PeerStatus) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *PollRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *PollResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ProbeRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ProbeResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ProposeRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ProposeResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Refusal) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ReleaseRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ReleaseResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ReplicaProgress) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ReportSplitRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ReportSplitResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Result) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Row) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *RowsOpen) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *RowsRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *RowsResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *RowsScan) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ShardCommand) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ShardStatus) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ShardTenants) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *TenantLoad) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Throughput) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ThroughputPoint) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ThroughputQuery) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *ThroughputScope) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *TransferRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *TransferResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *VerificationRecord) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *VerificationRequest) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *VerificationResponse) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Violation) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *WorkerContact) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }
+func (m *Workers) UnmarshalVTUnsafe(b []byte) error { return m.UnmarshalVT(b) }

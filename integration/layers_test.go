@@ -24,6 +24,7 @@ var importBans = []struct{ from, to, except string }{
 	{"{client,command,relay,notify}/...", "internal/{console,access,httpserver}/...", "client/clienttest"},
 	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
 	{"{client,command,relay,notify}/... " + serverPackages, "internal/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
+	{"cli/internal/{cmd,flags,connection,output,exit}", serverPackages, ""},
 	{"node/{dispatch,expand,control}", "store", ""},
 	{"node/{route,peer,replica,dispatch,expand}", "node/control", ""},
 }

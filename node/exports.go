@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
@@ -58,7 +59,7 @@ func (d *DataDir) Close() error { return d.dir.Close() }
 
 var (
 	// ErrDataDirInUse means that another process is running on the data directory.
-	ErrDataDirInUse = datadir.ErrDataDirInUse
+	ErrDataDirInUse = nodeerr.ErrDataDirInUse
 	// ErrNewerFormat means that a newer version wrote the data directory.
 	ErrNewerFormat = datadir.ErrNewerFormat
 	// ErrShardsLost means that the store once had shards, but its database is now empty.
@@ -68,9 +69,9 @@ var (
 	// ErrRescueBegun means that a rescue of the data directory was interrupted and must be finished.
 	ErrRescueBegun = datadir.ErrRescueBegun
 	// ErrStorageFailed is wrapped by the error of Run when the disk has too little space. `carillon serve` then exits with code 70.
-	ErrStorageFailed = datadir.ErrStorageFailed
+	ErrStorageFailed = nodeerr.ErrStorageFailed
 	// ErrNoRescue means that a data directory cannot be turned into a cluster of one node, or already is one.
-	ErrNoRescue = admin.ErrNoRescue
+	ErrNoRescue = nodeerr.ErrNoRescue
 )
 
 // Peer is a node as --peers names it.

@@ -16,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 )
 
 // Exit codes. docs/reference/cli.md describes them.
@@ -54,7 +54,7 @@ func Code(ctx context.Context, err error) int {
 		return Unsuccessful
 	case errors.Is(err, client.ErrNotFinished):
 		return NotFinished
-	case errors.Is(err, node.ErrStorageFailed):
+	case errors.Is(err, nodeerr.ErrStorageFailed):
 		return Storage
 	case errors.Is(err, ErrNeedsDecision):
 		return NeedsDecision
@@ -72,7 +72,7 @@ func Code(ctx context.Context, err error) int {
 		return NotFound
 	case errors.Is(err, client.ErrAlreadyExists), errors.Is(err, client.ErrVersionConflict):
 		return Conflict
-	case errors.Is(err, client.ErrFailedPrecondition), errors.Is(err, node.ErrNoRescue):
+	case errors.Is(err, client.ErrFailedPrecondition), errors.Is(err, nodeerr.ErrNoRescue):
 		return Precondition
 	case errors.Is(err, client.ErrUnauthenticated), errors.Is(err, client.ErrPermissionDenied):
 		return Denied
@@ -134,7 +134,7 @@ func NextStep(err error) string {
 		return "The server may be older than this command. 'carillon cluster status' shows its version."
 	case isUnreachable(err):
 		return "Is a server running at that address? Start one with 'carillon serve', or choose another with --addr or $CARILLON_ADDR (--target for bench)."
-	case errors.Is(err, node.ErrDataDirInUse):
+	case errors.Is(err, nodeerr.ErrDataDirInUse):
 		return "Only one server can use a data directory at a time. Stop the other server, or choose another directory with --data."
 	}
 	return ""

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
@@ -21,9 +22,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
-
-// ErrNoRescue means that a data directory cannot be turned into a cluster of one node, or already is one.
-var ErrNoRescue = errors.New("cannot be rescued")
 
 // Rescue turns one surviving disk into a cluster of one node, after the disks of a majority are permanently lost. It holds the
 // lock on the data directory from OpenRescue until Close, so no node can run on it. It is not safe for concurrent use.
@@ -87,7 +85,7 @@ type RescueShard struct {
 }
 
 // OpenRescue locks a data directory and inspects it without changing it. A directory that cannot be rescued is reported in
-// Rescue.Found, not as an error. If a node is running on it, the error wraps datadir.ErrDataDirInUse.
+// Rescue.Found, not as an error. If a node is running on it, the error wraps nodeerr.ErrDataDirInUse.
 //
 // keyFile is the key file of an encrypted directory, and is empty otherwise. exit ends the process if storage fails. If it is nil,
 // the rescue panics instead.
@@ -253,7 +251,7 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 
 // Run performs the rescue. It first rewrites the control plane to place every shard on this store alone, and then converts all
 // shards at once. If acceptLost is set, shards that cannot be rescued are recreated empty. If the rescue is not possible, the
-// error wraps ErrNoRescue.
+// error wraps nodeerr.ErrNoRescue.
 //
 // An interrupted rescue must be run again. No node starts on the directory until it has finished. Each run first leaves a
 // record, which the node adds to the audit log when it starts.
@@ -289,7 +287,7 @@ func (r *Rescue) Run(ctx context.Context, acceptLost bool) error {
 	return nil
 }
 
-// Possible returns an error that wraps ErrNoRescue if Run would refuse, and nil otherwise.
+// Possible returns an error that wraps nodeerr.ErrNoRescue if Run would refuse, and nil otherwise.
 func (r *Rescue) Possible(acceptLost bool) error {
 	refused := r.Found.Refused
 	if refused == "" && len(r.lost) > 0 && !acceptLost {
@@ -301,7 +299,7 @@ func (r *Rescue) Possible(acceptLost bool) error {
 			strings.Join(shards, ", "))
 	}
 	if refused != "" {
-		return fmt.Errorf("%s: %w: %s", r.dir, ErrNoRescue, refused)
+		return fmt.Errorf("%s: %w: %s", r.dir, nodeerr.ErrNoRescue, refused)
 	}
 	return nil
 }

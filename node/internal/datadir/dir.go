@@ -43,8 +43,6 @@ const (
 )
 
 var (
-	// ErrDataDirInUse means that another process is running on the data directory.
-	ErrDataDirInUse = errors.New("data directory is in use")
 	// ErrNewerFormat means that a newer version wrote the data directory.
 	ErrNewerFormat = errors.New("data directory has a newer format")
 	// ErrShardsLost means that the store once had shards, but its database is now empty. Creating new ones would hide the loss.

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 )
 
 func openDir(t *testing.T, path string) *Dir {
@@ -93,7 +95,7 @@ func TestAStoreIsTheSameAtEachStart(t *testing.T) {
 func TestASecondProcessIsRefused(t *testing.T) {
 	path := t.TempDir()
 	first := openDir(t, path)
-	refused(t, path, ErrDataDirInUse, "process ")
+	refused(t, path, nodeerr.ErrDataDirInUse, "process ")
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}

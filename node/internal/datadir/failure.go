@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -85,7 +86,7 @@ func ExplainError(err error, replace string) error {
 	case errors.Is(err, store.ErrDamaged):
 		return fmt.Errorf("%w; %s", err, replace)
 	case isOutOfSpace(err):
-		return fmt.Errorf("%w: %s; %s", ErrStorageFailed, firstLine(err), spaceRemedy)
+		return fmt.Errorf("%w: %s; %s", nodeerr.ErrStorageFailed, firstLine(err), spaceRemedy)
 	}
 	return err
 }

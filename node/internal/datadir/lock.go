@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 )
 
 // The LOCK file holds no data, only notes about the process. Its first line is the id of the last process that took the
@@ -26,7 +28,7 @@ func (d *Dir) takeLock() error {
 	}
 	lock, err := fileutil.TryLockFile(d.file(lockFile), flags, 0o600)
 	if errors.Is(err, fileutil.ErrLocked) {
-		return fmt.Errorf("%w by %s", ErrDataDirInUse, lockHolder(d.file(lockFile)))
+		return fmt.Errorf("%w by %s", nodeerr.ErrDataDirInUse, lockHolder(d.file(lockFile)))
 	}
 	if err != nil {
 		return fmt.Errorf("lock: %w", err)

@@ -1,15 +1,11 @@
 package datadir
 
 import (
-	"errors"
 	"fmt"
 
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 	"github.com/carillon-scheduler/carillon/store"
 )
-
-// ErrStorageFailed is wrapped by the error of node.Run when the data directory's disk has too little space. `carillon serve`
-// exits with code 70 for it, as it does when storage fails while the node runs.
-var ErrStorageFailed = errors.New("storage failed")
 
 const (
 	// minFreeBytes is the free space that a start needs: two segments of etcd's log, and the first files of both databases. It
@@ -34,5 +30,5 @@ func requireFreeSpace(dir string, free, total uint64) error {
 		return nil
 	}
 	return fmt.Errorf("%w: data directory %s has %d MiB free, and a start needs %d MiB; %s",
-		ErrStorageFailed, dir, free>>20, minFreeBytes>>20, spaceRemedy)
+		nodeerr.ErrStorageFailed, dir, free>>20, minFreeBytes>>20, spaceRemedy)
 }

@@ -3,6 +3,8 @@ package datadir
 import (
 	"errors"
 	"testing"
+
+	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 )
 
 func TestAStartNeedsSixteenMiBOfFreeSpace(t *testing.T) {
@@ -10,7 +12,7 @@ func TestAStartNeedsSixteenMiBOfFreeSpace(t *testing.T) {
 		free, total uint64
 		want        error
 	}{
-		{16 << 20, 1 << 30, nil}, {16<<20 - 1, 1 << 30, ErrStorageFailed}, {0, 1 << 30, ErrStorageFailed}, {0, 0, nil},
+		{16 << 20, 1 << 30, nil}, {16<<20 - 1, 1 << 30, nodeerr.ErrStorageFailed}, {0, 1 << 30, nodeerr.ErrStorageFailed}, {0, 0, nil},
 	} {
 		if err := requireFreeSpace("data", disk.free, disk.total); !errors.Is(err, disk.want) {
 			t.Errorf("%d of %d bytes free: %v, want %v", disk.free, disk.total, err, disk.want)

@@ -146,12 +146,8 @@ func (s *session) noteMemory(ctx context.Context, r *Result) error {
 		return err
 	}
 	r.ServerRSSMB = megabytes(u.rssBytes)
-	if s.fleet != nil {
-		peak, err := peakMemory(s.fleet.pids())
-		if err != nil {
-			return err
-		}
-		r.ServerPeakRSSMB = megabytes(peak)
+	if err := s.notePeakMemory(r); err != nil {
+		return err
 	}
 	s.log.Info("server memory", "now", number(r.ServerRSSMB, " MB"), "peak", number(r.ServerPeakRSSMB, " MB"))
 	return nil

@@ -1,5 +1,5 @@
-// Package bench implements the carillon bench command, its only caller. It measures a server through the public API and produces
-// the figures in docs/performance.md.
+// Package bench implements the carillon bench command, and is also called by bench/compare. It measures a server through the public
+// API and produces the figures in docs/performance.md.
 //
 // Every run also checks correctness without trusting the server. A plan derives each job from its number, and a ledger records
 // what was acknowledged, delivered and completed, so that lost, duplicated, early and corrupt deliveries are detected.
@@ -49,6 +49,8 @@ type Config struct {
 	Skew bool
 	// QueueConcurrency is the concurrency limit of each queue of due. Zero means no limit.
 	QueueConcurrency int
+	// SkipDisk leaves disk use out of the result of recurring. Measuring it waits up to three minutes for the server to become idle.
+	SkipDisk bool
 	// Keys is the number of fairness keys over which each tenant's jobs are randomly distributed. Zero means no keys.
 	Keys int
 	// Dir is where scale keeps its store and its progress. A run with the same settings continues where the last one stopped. The
@@ -223,6 +225,8 @@ var workloads = []*workload{
 		run: runLateness, headline: byLateness},
 	{name: "burst", about: "make all jobs due within one second: drain rate, ordering and latency of other calls", n: 200_000,
 		span: time.Second, run: runBurst, headline: byRate},
+	{name: "round-trip", about: "one caller creates a job and waits for its result, then the next: time per round trip", n: 500,
+		run: runRoundTrip, headline: byRate},
 	{name: "peak", about: "offer ten times --rate for ten seconds: load shedding and recovery", rate: 16_667,
 		run: runPeak, headline: byRecovery},
 	{name: recurringWorkload, about: "run jobs that recur every --interval, optionally by --cron: throughput, drift and memory growth",

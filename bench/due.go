@@ -150,5 +150,5 @@ func (s *session) measureDue(ctx context.Context, r *Result, l *ledger, start ti
 		r.RecoverySeconds = rounded(recovery(receipts, resume.UnixMilli(), peakLimitUS))
 		catching.report(r, receipts, s.span-s.outage)
 	}
-	return p, nil
+	return p, s.notePeakMemory(r)
 }

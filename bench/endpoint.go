@@ -70,6 +70,16 @@ func (e endpoint) newClient() (*client.Client, error) {
 	return client.New(strings.Join(e.bases, ","), options...)
 }
 
+// newClientTransport returns a transport that is configured like the Go client's default one.
+func (e endpoint) newClientTransport() *http.Transport {
+	var protocols http.Protocols
+	protocols.SetUnencryptedHTTP2(true)
+	protocols.SetHTTP2(true)
+	return &http.Transport{
+		Protocols: &protocols, MaxConnsPerHost: 1, DisableCompression: true, TLSClientConfig: e.tls.Clone(), DialContext: e.dial,
+	}
+}
+
 // caller is an HTTP client that adds a token to its requests. It does not follow redirects, which could disclose the token.
 type caller struct {
 	client        *http.Client

@@ -35,6 +35,7 @@ type fake struct {
 	carillonv1connect.UnimplementedWorkerServiceHandler
 	carillonv1connect.UnimplementedClusterServiceHandler
 	carillonv1connect.UnimplementedQueueServiceHandler
+	carillonv1connect.UnimplementedActivityServiceHandler
 
 	mu      sync.Mutex
 	jobs    []*fakeJob
@@ -59,6 +60,8 @@ type faults struct {
 	shed     func(n int) bool // refuse once with a hint
 	// rewake delivers again, as a new attempt, what was completed.
 	rewake func(n int) bool
+	// cancelled reports a completed job as cancelled to the caller who waits for it.
+	cancelled func(n int) bool
 	// ignoreCancel keeps claims waiting after their callers have left.
 	ignoreCancel bool
 	// loseAnswers makes every second claim and batch fail after it took effect.
@@ -94,6 +97,7 @@ func (f *fake) handler() http.Handler {
 	mux.Handle(carillonv1connect.NewWorkerServiceHandler(f))
 	mux.Handle(carillonv1connect.NewClusterServiceHandler(f))
 	mux.Handle(carillonv1connect.NewQueueServiceHandler(f))
+	mux.Handle(carillonv1connect.NewActivityServiceHandler(f))
 	mux.HandleFunc("/readyz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) {
 		f.mu.Lock()
@@ -402,6 +406,29 @@ func (f *fake) Complete(_ context.Context, req *connect.Request[carillonv1.Compl
 			Result: &carillonv1.CompleteResult_State{State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED}})
 	}
 	return connect.NewResponse(resp), nil
+}
+
+func (f *fake) WaitJob(_ context.Context, req *connect.Request[carillonv1.WaitJobRequest],
+) (*connect.Response[carillonv1.WaitJobResponse], error) {
+	end := time.Now().Add(req.Msg.GetWait().AsDuration())
+	for time.Now().Before(end) {
+		if state, ended := f.outcome(req.Msg.GetId()); ended {
+			return connect.NewResponse(&carillonv1.WaitJobResponse{Finished: true, Execution: &carillonv1.Execution{State: state}}), nil
+		}
+		time.Sleep(time.Millisecond)
+	}
+	return connect.NewResponse(&carillonv1.WaitJobResponse{}), nil
+}
+
+// outcome returns the final state of a one-shot job, if it has ended.
+func (f *fake) outcome(id string) (state carillonv1.ExecutionState, ended bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	job := f.jobs[slices.IndexFunc(f.jobs, func(job *fakeJob) bool { return job.id == id })]
+	if has(f.faults.cancelled, job.n) {
+		return carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED, job.completed
+	}
+	return carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED, job.completed
 }
 
 const forgetfulName = "forgetful"

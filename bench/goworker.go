@@ -38,6 +38,8 @@ type goWorkers struct {
 	ledger   *ledger
 	log      *slog.Logger
 	body     jobBody
+	// count is the number of workers.
+	count int
 	// prefetch is how many of a worker's goLeases wait for a handler.
 	prefetch int
 
@@ -54,7 +56,8 @@ type jobBody func(ctx context.Context, payload []byte) error
 func doNothing(context.Context, []byte) error { return nil }
 
 func newGoWorkers(e endpoint, l *ledger, log *slog.Logger) *goWorkers {
-	return &goWorkers{endpoint: e, ledger: l, log: log, body: doNothing, prefetch: goPrefetch, handled: map[string]delivery{}}
+	return &goWorkers{endpoint: e, ledger: l, log: log, body: doNothing, count: claimLoops, prefetch: goPrefetch,
+		handled: map[string]delivery{}}
 }
 
 // run works until ctx ends, which is not an error.
@@ -63,7 +66,7 @@ func (w *goWorkers) run(ctx context.Context) error {
 	defer fail(nil)
 	w.fail = fail
 	group, working := errgroup.WithContext(working)
-	for i := range claimLoops {
+	for i := range w.count {
 		group.Go(func() error { return w.work(working, i) })
 	}
 	if err := group.Wait(); err != nil || ctx.Err() != nil {
@@ -74,12 +77,7 @@ func (w *goWorkers) run(ctx context.Context) error {
 
 // work runs one worker. Each prefers another node.
 func (w *goWorkers) work(ctx context.Context, number int) error {
-	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true)
-	protocols.SetHTTP2(true)
-	// Configured like the client's default transport.
-	transport := &http.Transport{Protocols: &protocols, MaxConnsPerHost: 1, DisableCompression: true, TLSClientConfig: w.endpoint.tls.Clone()}
-	transport.DialContext = w.endpoint.dial
+	transport := w.endpoint.newClientTransport()
 	defer transport.CloseIdleConnections()
 	at := number % len(w.endpoint.bases)
 	bases := slices.Concat(w.endpoint.bases[at:], w.endpoint.bases[:at])

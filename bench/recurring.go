@@ -149,7 +149,7 @@ func runRecurring(ctx context.Context, s *session) ([]Result, error) {
 	if expanded, ok := run.grown(metricExpansions); ok && s.cron {
 		r.ExpansionsPerSecond = ratio(expanded, run.to.at.Sub(run.from.at).Seconds())
 	}
-	if s.fleet == nil {
+	if s.fleet == nil || s.skipDisk {
 		return []Result{r}, nil
 	}
 	after, _, err := s.settled(ctx)

@@ -58,6 +58,8 @@ type Result struct {
 	// OtherCallsMS is the latency of GetJob and CreateJob calls made during the load.
 	OtherCallsMS     *Quantiles `json:"other_calls_ms,omitempty"`
 	OtherCallsFailed *int       `json:"other_calls_failed,omitempty"`
+	// RoundTripMS is the time from the start of a job's create until its caller has the result, in round-trip.
+	RoundTripMS *Quantiles `json:"round_trip_ms,omitempty"`
 	// For peak: jobs that could not be submitted on time, rejected jobs, and rejections without a retry hint.
 	Unsent          *int `json:"unsent,omitempty"`
 	Shed            *int `json:"shed,omitempty"`
@@ -88,7 +90,7 @@ type Result struct {
 	// WaitFactor is the largest ratio of an actual wait to the fair wait.
 	WaitFactor *float64 `json:"wait_factor,omitempty"`
 	// For backlog: claim latency, the server's peak memory, and the growth of peak memory, current memory and p99 claim latency
-	// relative to a tenth of the backlog.
+	// relative to a tenth of the backlog. Most workloads that run jobs also report the peak, which includes the creation phase.
 	ClaimMS          *Quantiles `json:"claim_ms,omitempty"`
 	ServerPeakRSSMB  *float64   `json:"server_peak_rss_mb,omitempty"`
 	PeakMemoryGrowth *float64   `json:"peak_memory_growth,omitempty"`

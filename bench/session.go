@@ -60,6 +60,8 @@ type session struct {
 	// outage is how long after the first due time the workers start.
 	outage time.Duration
 	skew   bool
+	// skipDisk ends the recurring workload without measuring disk use.
+	skipDisk bool
 	// queueConcurrency is 0 for no limit.
 	queueConcurrency int
 	// shards is 0 for the server's default.
@@ -149,7 +151,7 @@ func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
 func newSession(c Config, w *workload) *session {
 	s := &session{log: c.Log, waits: defaultWaits, n: w.n, keys: c.Keys, rate: w.rate, span: w.span,
 		interval: cmp.Or(c.Interval, w.interval, recurringInterval), cron: c.Cron, goWorker: c.GoWorker, claimMax: claimMax,
-		outage: c.Outage, skew: c.Skew, queueConcurrency: c.QueueConcurrency, shards: c.Shards, hashedIDs: c.HashedIDs}
+		outage: c.Outage, skew: c.Skew, queueConcurrency: c.QueueConcurrency, shards: c.Shards, hashedIDs: c.HashedIDs, skipDisk: c.SkipDisk}
 	if c.waits != nil {
 		s.waits = *c.waits
 	}

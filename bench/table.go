@@ -64,6 +64,7 @@ func (r *Result) rows() [][2]string {
 	add("jobs/s, first tenth", number(r.FirstTenthJobsPerSecond, ""))
 	add("jobs/s, last tenth", number(r.LastTenthJobsPerSecond, ""))
 	add("lateness", spread(r.LatenessMS))
+	add("round trip", spread(r.RoundTripMS))
 	add("lateness of the first occurrences", spread(r.FirstLatenessMS))
 	add("lateness of the last occurrences", spread(r.LastLatenessMS))
 	add("drift", number(r.DriftMS, " ms"))

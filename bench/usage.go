@@ -108,6 +108,16 @@ func parseStat(stat string) (cpu time.Duration, rssBytes int64, err error) {
 	return time.Duration(n[0]+n[1]) * clockTick, n[2] * int64(os.Getpagesize()), nil
 }
 
+// notePeakMemory records the peak memory of the largest server since it started. That of a target is not known.
+func (s *session) notePeakMemory(r *Result) error {
+	if s.fleet == nil {
+		return nil
+	}
+	peak, err := peakMemory(s.fleet.pids())
+	r.ServerPeakRSSMB = megabytes(peak)
+	return err
+}
+
 // peakMemory returns the highest peak resident memory among the processes, in bytes, or 0 on a system without /proc.
 func peakMemory(pids []int) (most int64, err error) {
 	if runtime.GOOS != "linux" {

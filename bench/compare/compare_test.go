@@ -93,7 +93,7 @@ func TestServersAlternateAtTheSameSizesAfterOneCalibration(t *testing.T) {
 	for _, c := range m.runs {
 		got = append(got, fmt.Sprint(filepath.Base(c.Binary), " ", c.N))
 	}
-	want := "old 100000, new 100000, old 48000, new 48000, old 48000, new 48000, old 384000, new 384000, old 384000, new 384000"
+	want := "old 100000, new 100000, old 24000, new 24000, old 24000, new 24000, old 384000, new 384000, old 384000, new 384000"
 	if strings.Join(got, ", ") != want {
 		t.Errorf("runs: %q, want %s", got, want)
 	}

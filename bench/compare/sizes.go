@@ -17,13 +17,14 @@ const (
 	minRecurringBacklog = 200_000
 	minOneShotBacklog   = 1_000_000
 
-	interval = 6 * time.Second
-	span     = 3 * interval
-	// A cron job's fire times are first refilled after its twelfth run, so the rows on time give it twenty.
-	cronInterval = 3 * time.Second
-	cronSpan     = 20 * cronInterval
+	backlogInterval = 6 * time.Second
+	backlogSpan     = 3 * backlogInterval
+	steadyInterval  = 3 * time.Second
+	steadySpan      = 5 * steadyInterval
+	// steadyCronSpan is longer, because a cron job's fire times are first refilled after its twelfth run.
+	steadyCronSpan = 20 * steadyInterval
 
-	callerJobs = 200
+	callerJobs = 150
 )
 
 // config returns the benchmark of a row for servers of the given capacity.
@@ -46,20 +47,20 @@ func (r row) config(c capacity) bench.Config {
 func (s setup) steady(rate float64) bench.Config {
 	switch s.jobs {
 	case oneShotJobs:
-		return s.oneShot("due", jobsIn(span, rate), span)
+		return s.oneShot("due", jobsIn(steadySpan, rate), steadySpan)
 	case cronJobs:
-		return s.recurring(jobsIn(cronInterval, rate), cronInterval, cronSpan)
+		return s.recurring(jobsIn(steadyInterval, rate), steadyInterval, steadyCronSpan)
 	default:
-		return s.recurring(jobsIn(interval, rate), interval, span)
+		return s.recurring(jobsIn(steadyInterval, rate), steadyInterval, steadySpan)
 	}
 }
 
 // backlog returns a benchmark in which at least rate jobs fall due each second.
 func (s setup) backlog(rate float64) bench.Config {
 	if s.jobs == oneShotJobs {
-		return s.oneShot("burst", max(minOneShotBacklog, jobsIn(span, rate)), time.Second)
+		return s.oneShot("burst", max(minOneShotBacklog, jobsIn(backlogSpan, rate)), time.Second)
 	}
-	return s.recurring(max(minRecurringBacklog, jobsIn(interval, rate)), interval, span)
+	return s.recurring(max(minRecurringBacklog, jobsIn(backlogInterval, rate)), backlogInterval, backlogSpan)
 }
 
 func (s setup) oneShot(workload string, n int, span time.Duration) bench.Config {

@@ -1,8 +1,8 @@
-import type { Execution } from "./execution.js";
+import type { Delivery } from "./delivery.js";
 import { Interrupted } from "./execution.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import { HeartbeatStatus, type HeartbeatResult } from "./gen/carillon/v1/worker_service_pb.js";
-import type { Worker } from "./worker.js";
+import type { WorkerSetup } from "./worker.js";
 
 /** Bounds one call. */
 const maxBeats = 1000;
@@ -13,43 +13,43 @@ const maxFlushes = maxBeatProgress / (16 << 10);
 /** How far apart calls are that are made for new progress. */
 const progressMs = 1000;
 /** A beat without an answer is followed by the next so soon at the latest: the lease may end before that is due by its interval. */
-const afterSilence = (e: Execution) => Math.max(interval(e) / 10, 1000);
+const afterSilence = (e: Delivery) => Math.max(interval(e) / 10, 1000);
 
 /** A third of the lease: two beats may be lost. */
-export const interval = (e: Execution) => e.leaseMs / 3;
+export const interval = (e: Delivery) => e.leaseMs / 3;
 
 /** Keeps leases alive: one timer for all, and one call for those that are due at about the same time. */
 export class Beats {
-  readonly #worker: Worker;
+  readonly #worker: WorkerSetup;
   /** Ends calls that are under way. */
   readonly #work: AbortSignal;
-  readonly #interrupt: (e: Execution, reason: Interrupted) => void;
+  readonly #interrupt: (e: Delivery, reason: Interrupted) => void;
   /** When the next beat of each is due, on the clock of performance.now. */
-  readonly #next = new Map<Execution, number>();
+  readonly #next = new Map<Delivery, number>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #timerAt = Infinity;
   /** When the next call goes that is made for new progress, or went: one for all that have some. */
   #progress = 0;
   /** Those whose last beat had no answer, because a node or their shard is away. */
-  readonly #silent = new Set<Execution>();
+  readonly #silent = new Set<Delivery>();
   /** The executions that wait to send their last progress, and the result of the latest batch of them. */
-  #unflushed: Execution[] = [];
+  #unflushed: Delivery[] = [];
   #flushed: Promise<CarillonError | undefined> = Promise.resolve(undefined);
 
-  constructor(worker: Worker, work: AbortSignal, interrupt: (e: Execution, reason: Interrupted) => void) {
+  constructor(worker: WorkerSetup, work: AbortSignal, interrupt: (e: Delivery, reason: Interrupted) => void) {
     this.#interrupt = interrupt;
     this.#worker = worker;
     this.#work = work;
     work.addEventListener("abort", () => clearTimeout(this.#timer));
   }
 
-  add(e: Execution): void {
+  add(e: Delivery): void {
     const at = performance.now() + interval(e) - e.guard.ageMs;
     this.#next.set(e, at);
     this.#arm(at);
   }
 
-  remove(e: Execution): void {
+  remove(e: Delivery): void {
     this.#next.delete(e);
     this.#silent.delete(e);
   }
@@ -61,7 +61,7 @@ export class Beats {
   }
 
   /** Makes the next beat of an execution due at a time, unless it is due earlier or its lease is over. */
-  expedite(e: Execution, at: number): void {
+  expedite(e: Delivery, at: number): void {
     if (at < (this.#next.get(e) ?? -Infinity)) {
       this.#next.set(e, at);
       this.#arm(at);
@@ -69,7 +69,7 @@ export class Beats {
   }
 
   /** Brings the beat of one forward that has new progress. */
-  soon(e: Execution): void {
+  soon(e: Delivery): void {
     const now = performance.now();
     if (!this.#next.has(e) || e.carrying) {
       return; // The end of that heartbeat sees to it.
@@ -81,9 +81,9 @@ export class Beats {
   }
 
   /** Sends the last progress of an attempt, together with that of others that end before the previous batch does. */
-  flush(e: Execution): Promise<CarillonError | undefined> {
+  flush(e: Delivery): Promise<CarillonError | undefined> {
     if (this.#unflushed.length === 0 || this.#unflushed.length === maxFlushes) {
-      const batch: Execution[] = (this.#unflushed = []);
+      const batch: Delivery[] = (this.#unflushed = []);
       this.#flushed = this.#flushed.then(async () => {
         for (let busy; (busy = batch.find((one) => one.carrying)); ) {
           await busy.carrying;
@@ -108,7 +108,7 @@ export class Beats {
   #beatDue(): void {
     this.#timerAt = Infinity;
     const now = performance.now();
-    const due: Execution[] = [];
+    const due: Delivery[] = [];
     for (const [e, at] of this.#next) {
       if (e.guard.isSettled) {
         this.remove(e);
@@ -128,7 +128,7 @@ export class Beats {
    * Sends one heartbeat for several, and says why some had no answer. One at a time carries an execution's progress, so that none
    * is overtaken by an older one.
    */
-  async beat(executions: Execution[]): Promise<CarillonError | undefined> {
+  async beat(executions: Delivery[]): Promise<CarillonError | undefined> {
     const carried = whoseTurn(executions);
     const news = executions.map((e) => (carried.has(e) ? e.news : undefined));
     const call = this.#send(executions, news);
@@ -144,7 +144,7 @@ export class Beats {
   }
 
   /** Makes the call. It ends before the next one is due, unless that is brought forward; if it fails the leases are as they were. */
-  async #send(executions: Execution[], news: (Uint8Array | undefined)[]): Promise<CarillonError | undefined> {
+  async #send(executions: Delivery[], news: (Uint8Array | undefined)[]): Promise<CarillonError | undefined> {
     const { carillon, config } = this.#worker;
     const items = executions.map((e, i) => ({
       executionId: e.id,
@@ -155,7 +155,7 @@ export class Beats {
     const timeoutMs = Math.min(...executions.map(interval)) * (7 / 8);
     try {
       const answer = await carillon.workers.heartbeat({ worker: config.name, items }, { signal: this.#work, timeoutMs });
-      const silent: Execution[] = [];
+      const silent: Delivery[] = [];
       let error: CarillonError | undefined;
       answer.results.forEach((result, i) => {
         const failed = result.error && CarillonError.fromItem(result.error);
@@ -176,7 +176,7 @@ export class Beats {
   }
 
   /** Notes which executions of a call had no answer, and brings their next beat forward. An outage is told once, and its end. */
-  #heard(executions: Execution[], silent: Execution[], error: unknown): void {
+  #heard(executions: Delivery[], silent: Delivery[], error: unknown): void {
     if (this.#work.aborted) {
       return;
     }
@@ -199,7 +199,7 @@ export class Beats {
   }
 
   /** Does what the answer to a heartbeat asks for. */
-  #beaten(e: Execution, result: HeartbeatResult, news: Uint8Array | undefined): void {
+  #beaten(e: Delivery, result: HeartbeatResult, news: Uint8Array | undefined): void {
     if (result.error) {
       this.#worker.config.logger.warn("heartbeat refused", { execution: e.id, error: CarillonError.fromItem(result.error) });
       return;
@@ -219,8 +219,8 @@ export class Beats {
 }
 
 /** Those whose progress a call takes along. Its room goes to those that had none for longest. */
-function whoseTurn(executions: Execution[]): Set<Execution> {
-  const carried = new Set<Execution>();
+function whoseTurn(executions: Delivery[]): Set<Delivery> {
+  const carried = new Set<Delivery>();
   let room = maxBeatProgress;
   for (const e of [...executions].sort((a, b) => a.lastCarried - b.lastCarried)) {
     if (e.news !== undefined && !e.carrying && e.news.length <= room) {

@@ -27,8 +27,10 @@ import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
 import { decodeJson, encodeJson, findChange } from "./json.js";
+import { openPlatformKey, servicesKey } from "./keys.js";
 import type { BlockingLimits, Logger, Platform } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
+import { revealSubclassMembers } from "./subclass.js";
 import { warnOfUsage } from "./usage.js";
 import { waitForJob, type WaitOptions } from "./wait.js";
 import { warningLogger, type WarningHandler } from "./warnings.js";
@@ -75,8 +77,10 @@ export class Carillon {
   readonly undeletes: Client<typeof UndeleteService>;
   readonly splits: Client<typeof SplitService>;
   readonly regions: Client<typeof RegionService>;
-  /** @internal Is set by `connect` of `/node`. It is not enumerable, because a client's keys are its services. */
-  declare readonly openPlatform?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
+  /** @internal Is set by `connect` of `/node`. */
+  declare readonly [openPlatformKey]?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
+  /** @internal See serviceOf. */
+  declare readonly [servicesKey]?: Pick<Carillon, LaterService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
@@ -110,6 +114,9 @@ export class Carillon {
       transport.drop();
       close();
     };
+    const { exchanges, steps, journals } = this;
+    Object.defineProperty(this, servicesKey, { value: { exchanges, steps, journals }, configurable: true });
+    revealSubclassMembers(this);
   }
 
   /**
@@ -125,18 +132,30 @@ export class Carillon {
    * same name with another payload fails with `Code.AlreadyExists`.
    */
   async signalJob(id: string, name: string, payload?: unknown, options: Pick<WaitOptions, "tenant" | "signal"> = {}): Promise<SignalJobResponse> {
-    return this.journals.signalJob({ id, name, payload: encodeSignal(payload), tenant: options.tenant }, { signal: options.signal });
+    const request = { id, name, payload: encodeSignal(payload), tenant: options.tenant };
+    return serviceOf(this, "journals").signalJob(request, { signal: options.signal });
   }
 
   /** Is like {@link signalJob}, for an execution of a recurring job or a workflow's step. */
   async signalExecution(id: string, name: string, payload?: unknown, options: Pick<WaitOptions, "signal"> = {}): Promise<SignalExecutionResponse> {
-    return this.journals.signalExecution({ id, name, payload: encodeSignal(payload) }, options);
+    return serviceOf(this, "journals").signalExecution({ id, name, payload: encodeSignal(payload) }, options);
   }
 
   /** Drops connections, and calls that are under way. */
   close(): void {
     this.#close();
   }
+}
+
+/** The services that the library calls, and that an earlier release did not have. A program may use their names for something else. */
+type LaterService = "exchanges" | "steps" | "journals";
+
+/** @internal Returns a client's service, which a program may have wrapped, or the original if the property holds something unrelated. */
+export function serviceOf<Name extends LaterService>(carillon: Carillon, name: Name): Carillon[Name] {
+  const current = carillon[name];
+  const original = (carillon[servicesKey]?.[name] ?? current) as Carillon[Name];
+  const hasMethod = (method: string) => typeof Reflect.get(Object(current) as object, method) === "function";
+  return current === original || Object.keys(original).some(hasMethod) ? current : original;
 }
 
 function encodeSignal(payload: unknown): Uint8Array {

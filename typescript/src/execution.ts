@@ -1,16 +1,16 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { durationMs, timestampDate } from "@bufbuild/protobuf/wkt";
+import { timestampDate } from "@bufbuild/protobuf/wkt";
 import { brand } from "./brand.js";
+import { Delivery, loggerOf } from "./delivery.js";
 import type { Journal } from "./durable/journal.js";
 import type { Child, OutcomeOf, SignalWaitOptions, Stored } from "./durable/types.js";
 import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
-import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import { decodeResultKey, deliveryKey } from "./keys.js";
 import type { JobOptions, Kind } from "./kind.js";
 import { AttemptLog } from "./logs.js";
-import { unguarded, type GuardedLease } from "./platform.js";
-import type { Countdown } from "./timeout.js";
+import { revealSubclassMembers } from "./subclass.js";
 
 /** What setProgress takes at most, in bytes. */
 const maxProgress = 16 << 10;
@@ -140,31 +140,10 @@ export class Execution {
   /** The attempt's log, which is stored on the server if the worker has `captureLogs`. */
   readonly log: AttemptLog = new AttemptLog();
 
-  /** @internal */ readonly token: string;
-  /** @internal */ readonly leaseMs: number;
-  /** @internal */ readonly control = new AbortController();
-  /** @internal What the server does not have yet. */ news: Uint8Array | undefined;
-  /** @internal Is told of news. */ hasNews: () => void = () => {};
-  /** @internal The heartbeat that is under way with progress. */ carrying: Promise<unknown> | undefined;
-  /** @internal When one last set out with progress, on the clock of performance.now. */ lastCarried = 0;
-  /** @internal Is set by enforceTimeout. */ enforcesTimeout = false;
-  /** @internal Requests a heartbeat by a time on the clock of performance.now. */ beatBy: (at: number) => void = () => {};
-  /** @internal */ guard: GuardedLease = unguarded;
-  /** @internal The worker's logger. */ logger: Pick<Console, "warn"> = console;
-  /** @internal Is aborted when the worker's run has ended. */ runEnded: AbortSignal | undefined;
-  /** @internal Runs out at the attempt timeout. */ timeout: Countdown | undefined;
-  /** @internal Whether the handler runs in a child that is killed if it does not end. */ isKillable = false;
-  /** @internal */ listItems: (step: string, pageToken: string) => Promise<ListItemsResponse> = () =>
-    Promise.reject(new TypeError("items: the execution does not come from a worker; in a test, use the server of /testing"));
-  /** @internal Is set by the first durable call. */ journal: Journal | undefined;
-  /** @internal Is set while a worker runs the handler. */ newJournal: (() => Journal) | undefined;
-  /** When the attempt times out, on the clock of performance.now. */
-  readonly #timeoutAt: number | undefined;
-  readonly #lease: Lease;
+  /** @internal */ readonly [deliveryKey]: Delivery;
 
   /** Made of what a claim brings; a test of a handler may make one, too. */
   constructor(lease: Lease) {
-    this.#lease = lease;
     this.id = lease.executionId;
     this.jobId = lease.jobId;
     this.tenant = lease.tenant;
@@ -188,19 +167,10 @@ export class Execution {
     this.runStopped = isStep ? lease.headers["carillon-run-stopped"] : undefined;
     this.jobVersion = lease.jobVersion;
     this.progress = lease.progress;
-    this.token = lease.leaseToken;
-    this.leaseMs = Math.max(1000, lease.leaseLength ? durationMs(lease.leaseLength) : 0);
-    this.#timeoutAt = lease.attemptTimeout && performance.now() + durationMs(lease.attemptTimeout);
-  }
-
-  /** @internal */
-  get lease(): Lease {
-    return this.#lease;
-  }
-
-  /** @internal Identifies the attempt in the worker's log. */
-  get logFields() {
-    return { execution: this.id, attempt: this.attempt, job: this.jobId, task: this.headers.handler || (this.step ?? "") };
+    this[deliveryKey] = new Delivery(this, lease, this.log);
+    if (new.target !== Execution) {
+      revealSubclassMembers(this);
+    }
   }
 
   /** The payload as text. */
@@ -221,7 +191,7 @@ export class Execution {
   async *items<Value = unknown, Result = unknown>(step: string | { name: string }): AsyncGenerator<StepItem<Value, Result>, void> {
     let pageToken = "";
     do {
-      const page = await this.listItems(typeof step === "string" ? step : step.name, pageToken);
+      const page = await this[deliveryKey].listItems(typeof step === "string" ? step : step.name, pageToken);
       for (const { step, item: index = 0, state, payload, result: resultBytes, error } of page.executions) {
         const name = `item ${index} of step ${step}`;
         const succeeded = state === ExecutionState.SUCCEEDED;
@@ -243,17 +213,17 @@ export class Execution {
    * default. The function must not make or await durable calls.
    */
   run<Result>(name: string, fn: (key: string) => Result): Promise<Stored<Awaited<Result>>> {
-    return this.#durable((journal) => journal.run(name, fn));
+    return durable(this, (journal) => journal.run(name, fn));
   }
 
   /** Suspends the handler until a time, or for a number of milliseconds from the first attempt that gets here. */
   sleep(name: string, until: Date | number): Promise<void> {
-    return this.#durable((journal) => journal.sleep(name, until));
+    return durable(this, (journal) => journal.sleep(name, until));
   }
 
   /** Suspends the handler until it has a signal. Returns the signal's payload, true if it has none, or undefined at the timeout. */
   wait<Payload = unknown>(signal: string, options: SignalWaitOptions<Payload> = {}): Promise<Payload | undefined> {
-    return this.#durable(async (journal) => (await journal.waitAny(signal, [signal], options))?.payload);
+    return durable(this, async (journal) => (await journal.waitAny(signal, [signal], options))?.payload);
   }
 
   /** Is like `wait`, for the first of up to 100 signals. */
@@ -262,7 +232,7 @@ export class Execution {
     signals: readonly string[],
     options: SignalWaitOptions<Payload> = {},
   ): Promise<{ name: string; payload: Payload } | undefined> {
-    return this.#durable((journal) => journal.waitAny(name, signals, options));
+    return durable(this, (journal) => journal.waitAny(name, signals, options));
   }
 
   /** Creates a child job once, which may be a workflow. It is cancelled if this job ends first, other than as a dead letter. */
@@ -270,39 +240,31 @@ export class Execution {
   start<Result>(name: string, kind: Kind<void, Result>): Promise<Child<Result>>;
   start(name: string, job: PlainJob): Promise<Child>;
   start(name: string, what: Kind<unknown, unknown> | Kind<void, unknown> | PlainJob, args?: unknown, options?: ChildOptions): Promise<Child> {
-    return this.#durable((journal) =>
+    return durable(this, (journal) =>
       "job" in what
-        ? journal.start(name, what.job(args as never, options), (bytes) => what.decodeResult(bytes, `child "${name}"`, this.logger))
+        ? journal.start(name, what.job(args as never, options), (bytes) => what[decodeResultKey](bytes, `child "${name}"`, loggerOf(this)))
         : journal.start(name, what),
     );
   }
 
   /** Suspends the handler until all the children have ended, and returns their outcomes in order. A failed child does not throw. */
   gather<Children extends readonly Child[] | []>(children: Children): Promise<{ -readonly [I in keyof Children]: OutcomeOf<Children[I]> }> {
-    return this.#durable((journal) => journal.outcomes(children, "gather"));
+    return durable(this, (journal) => journal.outcomes(children, "gather"));
   }
 
   /** Suspends the handler until one of up to 100 children has ended, and returns its outcome, or undefined at the timeout. */
   first<C extends Child>(name: string, children: readonly C[], options: { timeoutMs?: number } = {}): Promise<OutcomeOf<C> | undefined> {
-    return this.#durable((journal) => journal.first(name, children, options));
+    return durable(this, (journal) => journal.first(name, children, options));
   }
 
   /** Whether a durable call has suspended the attempt. Middleware sees such an attempt return, and the job continues later. */
   get isSuspended(): boolean {
-    return this.journal?.calls.isSuspended ?? false;
+    return this[deliveryKey].isSuspended;
   }
 
-  /** @internal */
-  openJournal(): Journal | undefined {
-    return (this.journal ??= this.newJournal?.());
-  }
-
-  #durable<T>(call: (journal: Journal) => Promise<unknown>): Promise<T> {
-    const journal = this.openJournal();
-    if (journal === undefined) {
-      return Promise.reject(new TypeError("a durable call needs an attempt that a worker is running; in a test, use the server of /testing"));
-    }
-    return journal.calls.begin(() => call(journal)) as Promise<T>;
+  /** Stores a value of the program's own under this name. It has no effect on the attempt. */
+  set isSuspended(value: boolean) {
+    Object.defineProperty(this, "isSuspended", { value, writable: true, enumerable: true, configurable: true });
   }
 
   /**
@@ -314,8 +276,8 @@ export class Execution {
     if (bytes.length > maxProgress) {
       throw new RangeError(`progress of ${bytes.length} bytes is more than ${maxProgress}`);
     }
-    this.news = bytes;
-    this.hasNews();
+    this[deliveryKey].news = bytes;
+    this[deliveryKey].hasNews();
   }
 
   /**
@@ -326,14 +288,23 @@ export class Execution {
    * Call it when the handler starts. It has no effect without an attempt timeout, or on a cluster below state machine level 3.
    */
   enforceTimeout(): void {
-    if (this.#timeoutAt !== undefined) {
-      this.enforcesTimeout = true;
-      this.guard.enforceTimeout();
+    const delivery = this[deliveryKey];
+    if (delivery.timeoutAt !== undefined) {
+      delivery.enforcesTimeout = true;
+      delivery.guard.enforceTimeout();
       // The server must know before the timeout, but short attempts need no heartbeat.
       const now = performance.now();
-      this.beatBy(now + (this.#timeoutAt - now) / 4);
+      delivery.beatBy(now + (delivery.timeoutAt - now) / 4);
     }
   }
+}
+
+function durable<T>(execution: Execution, call: (journal: Journal) => Promise<unknown>): Promise<T> {
+  const journal = execution[deliveryKey].openJournal();
+  if (journal === undefined) {
+    return Promise.reject(new TypeError("a durable call needs an attempt that a worker is running; in a test, use the server of /testing"));
+  }
+  return journal.calls.begin(() => call(journal)) as Promise<T>;
 }
 
 brand({ NonRetryable, RetryAfter, Snooze, Release, Interrupted, TimedOut, Execution });

@@ -3,6 +3,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
+import { loggerOf } from "./delivery.js";
 import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, type Execution } from "./execution.js";
 import { checkFields } from "./fields.js";
@@ -11,6 +12,7 @@ import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_p
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
 import { findIgnored } from "./ignored.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
+import { decodeResultKey } from "./keys.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
@@ -156,11 +158,11 @@ export class Kind<Args = void, Result = void> {
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }
-    return this.decodeResult(resultOf(execution), `job ${id}`, console);
+    return this[decodeResultKey](resultOf(execution), `job ${id}`, console);
   }
 
   /** @internal */
-  decodeResult(result: Uint8Array, source: string, logger: Pick<Console, "warn">): Result {
+  [decodeResultKey](result: Uint8Array, source: string, logger: Pick<Console, "warn">): Result {
     let value: unknown;
     try {
       value = decodeJson(result);
@@ -179,7 +181,7 @@ export class Kind<Args = void, Result = void> {
   handle(run: (args: Args, execution: Execution, signal: AbortSignal) => Promise<Result> | Result): Route {
     return {
       kind: this.name,
-      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal), execution),
+      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal), loggerOf(execution)),
     };
   }
 
@@ -196,7 +198,7 @@ export class Kind<Args = void, Result = void> {
   }
 
   /** The work is done, so a result that cannot be encoded must not fail the job. */
-  #encodeResult(result: Result, { logger }: Execution): Uint8Array {
+  #encodeResult(result: Result, logger: Pick<Console, "warn">): Uint8Array {
     try {
       const bytes = encodeJson(result);
       const arrived = this.#parseResult(decodeJson(bytes));
@@ -226,7 +228,9 @@ export class Kind<Args = void, Result = void> {
     return this.#hasParse ? findIgnored(decodeJson(payload), args, this.#parse) : undefined;
   }
 
-  #argsOf({ payload, payloadRef, contentType, logger, step }: Execution): Args {
+  #argsOf(execution: Execution): Args {
+    const { payload, payloadRef, contentType, step } = execution;
+    const logger = loggerOf(execution);
     try {
       if (payloadRef !== "" || isProtobuf(contentType)) {
         throw new TypeError(`want JSON, not ${payloadRef ? "a payload reference" : contentType}`);

@@ -1,8 +1,8 @@
+import type { Delivery } from "./delivery.js";
 import { CarillonError, mayRepeat } from "./errors.js";
-import type { Execution } from "./execution.js";
 import { HeartbeatStatus } from "./gen/carillon/v1/worker_service_pb.js";
 import { tryMs } from "./retry.js";
-import type { Worker } from "./worker.js";
+import type { WorkerSetup } from "./worker.js";
 
 /** The minimum interval between requests. */
 const delayMs = 1000;
@@ -17,14 +17,14 @@ const logsRevision = 3;
  * at a time. Whatever is left when an attempt ends goes with its completion.
  */
 export class LogSender {
-  readonly #worker: Worker;
+  readonly #worker: WorkerSetup;
   readonly #work: AbortSignal;
   /** The executions with unsent lines, in the order of their turns. */
-  readonly #waiting = new Set<Execution>();
+  readonly #waiting = new Set<Delivery>();
   /** Is set from when a request is scheduled until it has ended. */
   #timer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(worker: Worker, work: AbortSignal) {
+  constructor(worker: WorkerSetup, work: AbortSignal) {
     this.#worker = worker;
     this.#work = work;
     work.addEventListener("abort", () => clearTimeout(this.#timer));
@@ -44,7 +44,7 @@ export class LogSender {
   }
 
   /** Gives an execution with unsent lines a turn. */
-  enqueue(e: Execution): void {
+  enqueue(e: Delivery): void {
     this.#waiting.add(e);
     this.#schedule();
   }
@@ -60,8 +60,8 @@ export class LogSender {
     }
   }
 
-  #nextBatch(): Execution[] {
-    const batch: Execution[] = [];
+  #nextBatch(): Delivery[] {
+    const batch: Delivery[] = [];
     let capacity = maxBytes;
     for (const e of this.#waiting) {
       const bytes = e.log.unsentBytes;
@@ -77,7 +77,7 @@ export class LogSender {
   }
 
   /** Makes one request. It leaves outages, cancellations and lost leases to the regular heartbeats, which find them too. */
-  async #send(batch: Execution[]): Promise<void> {
+  async #send(batch: Delivery[]): Promise<void> {
     if (batch.length === 0) {
       return;
     }

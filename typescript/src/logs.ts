@@ -1,6 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { LogLevel, LogLineSchema, type LogLine } from "./gen/carillon/v1/execution_pb.js";
+import { linesKey } from "./keys.js";
 
 /** The limit for the text of one line. */
 const maxLineBytes = 4 << 10;
@@ -23,7 +24,29 @@ interface Entry {
  * Each method takes a message and optional fields, which are appended as key=value. Logging never blocks or throws.
  */
 export class AttemptLog {
-  /** @internal Is called for each message. While it is unset, messages are discarded. */ onLines: (() => void) | undefined;
+  /** @internal */ readonly [linesKey] = new LogLines();
+
+  debug(message: string, fields?: Record<string, unknown>): void {
+    this[linesKey].write(LogLevel.DEBUG, message, fields);
+  }
+
+  info(message: string, fields?: Record<string, unknown>): void {
+    this[linesKey].write(LogLevel.INFO, message, fields);
+  }
+
+  warn(message: string, fields?: Record<string, unknown>): void {
+    this[linesKey].write(LogLevel.WARN, message, fields);
+  }
+
+  error(message: string, fields?: Record<string, unknown>): void {
+    this[linesKey].write(LogLevel.ERROR, message, fields);
+  }
+}
+
+/** Buffers the lines of an attempt's log until the server has them. */
+export class LogLines {
+  /** Is called for each message. While it is unset, messages are discarded. */
+  onLines: (() => void) | undefined;
 
   /** The lines that the server has not acknowledged. If there are too many, the oldest of the tail are dropped. */
   #head: Entry[] = [];
@@ -33,33 +56,17 @@ export class AttemptLog {
   #tailBytes = 0;
   #last = 0n;
 
-  debug(message: string, fields?: Record<string, unknown>): void {
-    this.write(LogLevel.DEBUG, message, fields);
-  }
-
-  info(message: string, fields?: Record<string, unknown>): void {
-    this.write(LogLevel.INFO, message, fields);
-  }
-
-  warn(message: string, fields?: Record<string, unknown>): void {
-    this.write(LogLevel.WARN, message, fields);
-  }
-
-  error(message: string, fields?: Record<string, unknown>): void {
-    this.write(LogLevel.ERROR, message, fields);
-  }
-
-  /** @internal The size of the unsent lines. */
+  /** The size of the unsent lines. */
   get unsentBytes(): number {
     return this.#head.reduce((sum, entry) => sum + entry.bytes, this.#tailBytes);
   }
 
-  /** @internal The lines that have not been acknowledged, oldest first. */
+  /** The lines that have not been acknowledged, oldest first. */
   unsent(): LogLine[] {
     return [...this.#head, ...this.#tail].map((entry) => entry.line);
   }
 
-  /** @internal Forgets the lines up to and including a number. */
+  /** Forgets the lines up to and including a number. */
   acknowledge(number: bigint): void {
     this.#head = this.#head.filter((entry) => entry.line.number > number);
     while (this.#tail.length > 0 && this.#tail[0]!.line.number <= number) {
@@ -67,7 +74,7 @@ export class AttemptLog {
     }
   }
 
-  /** @internal Hands over the unsent lines. Later ones are discarded. */
+  /** Hands over the unsent lines. Later ones are discarded. */
   close(): LogLine[] {
     const lines = this.unsent();
     this.acknowledge(this.#last);
@@ -75,7 +82,6 @@ export class AttemptLog {
     return lines;
   }
 
-  /** @internal */
   write(level: LogLevel, message: string, fields?: Record<string, unknown>): void {
     if (this.onLines === undefined) {
       return;

@@ -1,3 +1,4 @@
+import { deliveryOf } from "./delivery.js";
 import type { Handler } from "./worker.js";
 
 /**
@@ -10,7 +11,7 @@ const hideSuspension = (next: Handler): Parameters<Middleware>[0] => async (exec
   try {
     return await next(execution, signal);
   } catch (error) {
-    if (!execution.isSuspended) {
+    if (!deliveryOf(execution)?.isSuspended) {
       throw error;
     }
   }

@@ -4,6 +4,7 @@ import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
 import { securityFromEnv } from "./environment.js";
 import { exitSoon } from "./exit.js";
+import { openPlatformKey } from "./keys.js";
 import { Connections } from "./leases/connections.js";
 import { proxyFor } from "./proxy.js";
 import { HandlersStuck } from "./stuck.js";
@@ -37,7 +38,7 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   const tls = options.tls && asText(options.tls);
   const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interceptors);
   const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread);
-  return Object.defineProperty(carillon, "openPlatform", { value: connections.openPlatform.bind(connections) });
+  return Object.defineProperty(carillon, openPlatformKey, { value: connections.openPlatform.bind(connections), configurable: true });
 }
 
 /**

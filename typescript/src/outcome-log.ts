@@ -1,4 +1,5 @@
-import type { Execution } from "./execution.js";
+import type { Delivery } from "./delivery.js";
+import { LogLevel } from "./gen/carillon/v1/execution_pb.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { causes, traceOf } from "./outcome.js";
 import type { Logger } from "./platform.js";
@@ -20,7 +21,7 @@ export class OutcomeLog {
     this.#logger = logger;
   }
 
-  record(e: Execution, { outcome }: CompleteItem, thrown?: unknown): void {
+  record(e: Delivery, { outcome }: CompleteItem, thrown?: unknown): void {
     if (outcome.case === "succeeded") {
       const reason = unavailableReason(outcome.value.result);
       if (reason !== undefined) {
@@ -37,12 +38,12 @@ export class OutcomeLog {
       const stack = stackOf(thrown);
       this.#logger.warn("attempt failed", { ...e.logFields, error, nonRetryable, ...(stack && { stack }) });
       if (stack) {
-        e.log.error(stack);
+        e.log.write(LogLevel.ERROR, stack);
       }
     }
   }
 
-  #warnOfUpgrade(e: Execution, error: string): void {
+  #warnOfUpgrade(e: Delivery, error: string): void {
     const now = performance.now();
     for (const [kind, at] of this.#warned) {
       if (now - at < intervalMs) {

@@ -1,9 +1,11 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import type { Delivery } from "./delivery.js";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { Suspended } from "./durable/types.js";
 import { NeedsNewerWorker } from "./errors.js";
-import { NonRetryable, Release, RetryAfter, Snooze, type Execution } from "./execution.js";
+import { NonRetryable, Release, RetryAfter, Snooze } from "./execution.js";
+import { awaitedKey } from "./keys.js";
 import { truncated, unavailable } from "./result.js";
 import { durationFromMs } from "./time.js";
 
@@ -12,17 +14,17 @@ const maxErrorBytes = 4096;
 const weekMs = 7 * 24 * 3600 * 1000;
 
 /** The end of an attempt that succeeded. */
-export function succeeded(e: Execution, result: unknown): CompleteItem {
+export function succeeded(e: Delivery, result: unknown): CompleteItem {
   return item(e, { case: "succeeded", value: { result: resultBytes(e, result) } });
 }
 
 /** Returns what is stored of a handler's result. The work is done, so a value of the wrong type must not fail the job. */
-export function resultBytes(e: Execution, result: unknown): Uint8Array {
+export function resultBytes(e: Delivery, result: unknown): Uint8Array {
   if (result != null && typeof result !== "string" && !(result instanceof Uint8Array)) {
     return unavailable(`a handler returns a string, a Uint8Array or nothing, not ${typeof result}: see JSON.stringify`);
   }
   const bytes = typeof result === "string" ? new TextEncoder().encode(result) : new Uint8Array(result ?? []); // a copy: it is sent later
-  return truncated(bytes, e.contentType);
+  return truncated(bytes, e.execution.contentType);
 }
 
 /** The end of an attempt whose outcome the server refuses. */
@@ -41,7 +43,7 @@ export function refused(item: CompleteItem, why: string): CompleteItem {
 const timeoutPrefix = "attempt timed out";
 
 /** The end of an attempt whose handler threw after its timeout. */
-export function timedOut(e: Execution, error: unknown): CompleteItem {
+export function timedOut(e: Delivery, error: unknown): CompleteItem {
   const { outcome } = thrown(e, error, false);
   const text = outcome.case === "failed" ? outcome.value.error : timeoutPrefix;
   return item(e, { case: "failed", value: { error: text.startsWith(timeoutPrefix) ? text : errorText(`${timeoutPrefix}: ${text}`) } });
@@ -53,7 +55,7 @@ export function reportsTimeout({ outcome }: CompleteItem): boolean {
 }
 
 /** The report of an attempt whose lease is over, which is sent for the sake of its log. The server records it as late. */
-export function abandoned(e: Execution, reason: Error): CompleteItem {
+export function abandoned(e: Delivery, reason: Error): CompleteItem {
   return item(e, { case: "failed", value: { error: reason.message } });
 }
 
@@ -64,7 +66,7 @@ export function released(lease: { executionId: string; leaseToken: string }): Co
 }
 
 /** What follows from what the handler has thrown. What cannot be read, such as a date that is none, is a failure. */
-export function thrown(e: Execution, error: unknown, stopping: boolean, waitForUpgradeMs = 0): CompleteItem {
+export function thrown(e: Delivery, error: unknown, stopping: boolean, waitForUpgradeMs = 0): CompleteItem {
   try {
     const end = read(e, error, stopping);
     if (end.outcome.case === "failed" && waitForUpgradeMs > 0 && causes(error).some((one) => one instanceof NeedsNewerWorker)) {
@@ -77,9 +79,9 @@ export function thrown(e: Execution, error: unknown, stopping: boolean, waitForU
 }
 
 /** Takes the first of the errors that say what follows, also as a `cause`. */
-function read(e: Execution, error: unknown, stopping: boolean): CompleteItem {
+function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
   if (error instanceof Suspended && e.isSuspended) {
-    return item(e, { case: "snoozed", value: { awaits: error.awaits, awaitsAll: error.awaitsAll } });
+    return item(e, { case: "snoozed", value: error[awaitedKey] });
   }
   const said = causes(error);
   const snooze = said.find((one) => one instanceof Snooze);
@@ -102,7 +104,7 @@ function read(e: Execution, error: unknown, stopping: boolean): CompleteItem {
   return item(e, { case: "failed", value: { error: text, retryAfter } });
 }
 
-function item(e: Execution, outcome: MessageInitShape<typeof CompleteItemSchema>["outcome"]): CompleteItem {
+function item(e: Delivery, outcome: MessageInitShape<typeof CompleteItemSchema>["outcome"]): CompleteItem {
   return create(CompleteItemSchema, { executionId: e.id, leaseToken: e.token, outcome });
 }
 

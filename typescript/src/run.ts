@@ -1,6 +1,8 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import { createContextValues, type ContextValues } from "@connectrpc/connect";
 import { Beats, interval } from "./beats.js";
+import { serviceOf } from "./client.js";
+import type { Delivery } from "./delivery.js";
 import { withDurableOutcome } from "./durable/calls.js";
 import { Journal } from "./durable/journal.js";
 import { JournalSender } from "./durable/sender.js";
@@ -8,6 +10,7 @@ import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted, TimedOut } from "./execution.js";
 import type { ClaimResponse, CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import { deliveryKey } from "./keys.js";
 import { LogSender } from "./log-sender.js";
 import { OutcomeLog } from "./outcome-log.js";
 import { abandoned, refused, released, reportsTimeout, succeeded, thrown, timedOut } from "./outcome.js";
@@ -19,7 +22,7 @@ import { homeKey } from "./spread.js";
 import { HandlersStuck, StuckHandlers } from "./stuck.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import { Countdown } from "./timeout.js";
-import type { Worker } from "./worker.js";
+import type { WorkerSetup } from "./worker.js";
 
 /** How long a busy worker lets places come together, so that it does not claim them one by one. */
 const lingerMs = 10;
@@ -34,7 +37,7 @@ const maxItems = 1000;
 
 /** One run of a worker. */
 export class Run {
-  readonly #worker: Worker;
+  readonly #worker: WorkerSetup;
   readonly #platform: Platform;
   /** Ends the claims, on request or because of stuck handlers. */
   readonly #stopping = new AbortController();
@@ -49,10 +52,10 @@ export class Run {
   readonly #stuck: StuckHandlers;
   readonly #waits: ResultWaits;
   /** The claimed executions that have not started, and the loop that starts them while slots are free. */
-  readonly #waiting = new Set<Execution>();
+  readonly #waiting = new Set<Delivery>();
   #starting: Promise<void> | undefined;
   /** Those whose handlers run, and the reports in progress. */
-  readonly #handling = new Set<Execution>();
+  readonly #handling = new Set<Delivery>();
   readonly #unsettled = new Set<Promise<void>>();
   /** The waits for last checkpoints, which end with #work. */
   readonly #flushing = new Set<AbortController>();
@@ -63,7 +66,7 @@ export class Run {
   #completions: Completion[] = [];
   #completing = false;
 
-  constructor(worker: Worker, platform: Platform) {
+  constructor(worker: WorkerSetup, platform: Platform) {
     const { config } = worker;
     this.#worker = worker;
     this.#platform = platform;
@@ -213,13 +216,13 @@ export class Run {
     }
   }
 
-  #accept(lease: Lease): Execution {
-    const e = new Execution(lease);
+  #accept(lease: Lease): Delivery {
+    const e = new Execution(lease)[deliveryKey];
     e.guard = this.#platform.adopt(lease);
     e.logger = this.#worker.config.logger;
     e.runEnded = this.#work.signal;
     e.listItems = (step, pageToken) =>
-      this.#worker.carillon.steps.listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
+      serviceOf(this.#worker.carillon, "steps").listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
     e.newJournal = () => new Journal(e, this.#journals.storeFor(e), this.#platform.durable);
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
@@ -245,7 +248,7 @@ export class Run {
   }
 
   /** Calls the handler, or releases an execution that should no longer start. Other handlers may have kept it waiting. */
-  #start(e: Execution): void {
+  #start(e: Delivery): void {
     this.#waiting.delete(e);
     if (!e.guard.start() || this.#stopping.signal.aborted || e.control.signal.aborted) {
       e.guard.yielded();
@@ -261,7 +264,7 @@ export class Run {
     e.guard.yielded();
   }
 
-  #interrupt(e: Execution, reason: Interrupted): void {
+  #interrupt(e: Delivery, reason: Interrupted): void {
     if (this.#handling.has(e)) {
       this.#stuck.interrupted(e, reason);
     }
@@ -277,7 +280,7 @@ export class Run {
   }
 
   /** Frees the slot of a handler that has ended. */
-  #finish(e: Execution, item: CompleteItem | undefined): void {
+  #finish(e: Delivery, item: CompleteItem | undefined): void {
     e.timeout?.stop();
     this.#handling.delete(e);
     this.#stuck.remove(e);
@@ -290,7 +293,7 @@ export class Run {
   }
 
   /** Settles an execution. The heartbeats go on until that is done. */
-  async #report(e: Execution, item: CompleteItem | undefined): Promise<void> {
+  async #report(e: Delivery, item: CompleteItem | undefined): Promise<void> {
     const logs = e.log.close();
     if (item !== undefined && !e.guard.isSettled) {
       item.logs = logs;
@@ -311,7 +314,7 @@ export class Run {
    * Sends the last checkpoint. A success has no next attempt to read it, so it gets one brief try. Other outcomes retry until the
    * server responds, but not indefinitely: heartbeats whose responses come too late still keep the lease alive.
    */
-  async #tellProgress(e: Execution, succeeded: boolean): Promise<void> {
+  async #tellProgress(e: Delivery, succeeded: boolean): Promise<void> {
     const over = new AbortController();
     const flush = async () => {
       for (let tries = 1; e.news !== undefined && !this.#work.signal.aborted; tries++) {
@@ -329,13 +332,13 @@ export class Run {
   }
 
   /** Calls the handler and says how the attempt ended; of a lost one there is nothing to say. */
-  async #handle(e: Execution): Promise<CompleteItem | undefined> {
+  async #handle(e: Delivery): Promise<CompleteItem | undefined> {
     const { handler, config } = this.#worker;
     const { signal } = e.control;
     const observer = (change: number) => this.#handling.has(e) && this.#waits.change(e, change);
     let item: CompleteItem;
     try {
-      item = succeeded(e, await withDurableOutcome(e, () => this.#platform.observe(observer, () => handler(e, signal))));
+      item = succeeded(e, await withDurableOutcome(e, () => this.#platform.observe(observer, () => handler(e.execution, signal))));
     } catch (error) {
       const why = (signal.reason as Interrupted | undefined)?.why;
       const isTimeout = signal.reason instanceof TimedOut;
@@ -352,7 +355,7 @@ export class Run {
   }
 
   /** Tells the server how an attempt ended, until it is answered or the run's work ends. */
-  async #settle(e: Execution, item: CompleteItem): Promise<void> {
+  async #settle(e: Delivery, item: CompleteItem): Promise<void> {
     const { logger } = this.#worker.config;
     const execution = item.executionId;
     let shortened = false;
@@ -379,7 +382,7 @@ export class Run {
       } else if (isTooLarge(failed) && item.outcome.case === "succeeded" && item.outcome.value.result.length > 0 && !shortened) {
         // The work is done, and must not run again.
         logger.warn("completion refused as too large, sending it with a truncated result", { execution, error: failed });
-        item.outcome.value.result = brief(item.outcome.value.result, e.contentType);
+        item.outcome.value.result = brief(item.outcome.value.result, e.execution.contentType);
         shortened = true;
       } else if (isRefused(failed) && !replaced) {
         // A snooze that is too long, say, must not leave the attempt hanging.

@@ -2,6 +2,7 @@
  * The protocol of `once`. A transaction first inserts a record into `carillon_once`, so a concurrent delivery waits on its primary key
  * until that transaction ends. It then runs the function, and stores the result in the record.
  */
+import { deliveryOf, loggerOf } from "./delivery.js";
 import { NonRetryable, type Execution } from "./execution.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
 import { causes, errorText } from "./outcome.js";
@@ -74,7 +75,7 @@ export const asJson: Format = {
 
 function warnOfChange(execution: Execution, change: string | undefined): void {
   if (change !== undefined) {
-    warnOfUsage(execution.logger, `once: ${change}; return plain JSON or nothing`);
+    warnOfUsage(loggerOf(execution), `once: ${change}; return plain JSON or nothing`);
   }
 }
 
@@ -106,7 +107,7 @@ export class OnceCall {
     private readonly execution: Execution,
     private readonly options: OnceOptions,
   ) {
-    const step = options.key === undefined ? execution.journal?.calls.currentStep() : undefined;
+    const step = options.key === undefined ? deliveryOf(execution)?.journal?.calls.currentStep() : undefined;
     const { key = step?.key } = options;
     const [name, value, prefix] = key === undefined ? ["the execution's id", execution.id, ""] : ["the key", key, keyPrefix];
     if (!isKey(value, maxIdBytes - prefix.length)) {
@@ -236,7 +237,7 @@ export class OnceCall {
     if (this.options.strict) {
       throw new NonRetryable(message);
     }
-    (this.execution.logger ?? console).warn(message, { execution: this.execution.id });
+    loggerOf(this.execution).warn(message, { execution: this.execution.id });
   }
 }
 

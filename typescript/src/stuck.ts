@@ -1,4 +1,5 @@
-import { TimedOut, type Execution, type Interrupted } from "./execution.js";
+import type { Delivery } from "./delivery.js";
+import { TimedOut, type Interrupted } from "./execution.js";
 import type { BlockingLimits, Logger } from "./platform.js";
 
 /** By default, a handler is stuck this long after its timeout, and this long after a cancellation or a lost lease. */
@@ -16,8 +17,8 @@ export class HandlersStuck extends Error {
 export class StuckHandlers {
   readonly #config: BlockingLimits & { logger: Logger };
   readonly #onStuck: () => void;
-  readonly #timers = new Map<Execution, { at: number; timer: ReturnType<typeof setTimeout> }>();
-  readonly #stuck = new Set<Execution>();
+  readonly #timers = new Map<Delivery, { at: number; timer: ReturnType<typeof setTimeout> }>();
+  readonly #stuck = new Set<Delivery>();
   #reachedLimit = false;
 
   constructor(config: BlockingLimits & { logger: Logger }, onStuck: () => void) {
@@ -35,7 +36,7 @@ export class StuckHandlers {
   }
 
   /** Starts the clock for a running handler. Of several interruptions, the one with the earliest deadline counts. */
-  interrupted(e: Execution, reason: Interrupted): void {
+  interrupted(e: Delivery, reason: Interrupted): void {
     // An ordinary shutdown is bounded by whoever requested it, but nobody watches the one that stuck handlers cause.
     if (reason.why === "shutdown" && !this.#reachedLimit) {
       return;
@@ -49,13 +50,13 @@ export class StuckHandlers {
     }
   }
 
-  remove(e: Execution): void {
+  remove(e: Delivery): void {
     clearTimeout(this.#timers.get(e)?.timer);
     this.#timers.delete(e);
     this.#stuck.delete(e);
   }
 
-  #declare(e: Execution, reason: Interrupted): void {
+  #declare(e: Delivery, reason: Interrupted): void {
     if (e.isKillable) {
       this.#timers.get(e)!.timer = setTimeout(() => this.#declare(e, reason), 1000);
       return;

@@ -1,6 +1,7 @@
 import type { ContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
 import type { Execution } from "./execution.js";
+import { openPlatformKey, setupKey } from "./keys.js";
 import { wrapped, type Middleware } from "./middleware.js";
 import { portablePlatform } from "./platform.js";
 import { tryMs } from "./retry.js";
@@ -82,12 +83,41 @@ export interface WorkerConfig {
 
 /** Claims executions and runs them. */
 export class Worker {
-  /** @internal */ readonly carillon: Carillon;
-  /** @internal */ readonly handler: Handler;
-  /** @internal */ readonly config: Required<Omit<WorkerConfig, "leaseMs" | "stuckAfterMs">> & WorkerConfig;
-  /** @internal */ readonly prepare: ReturnType<typeof preparations.get>;
+  /** @internal */ readonly [setupKey]: WorkerSetup;
 
   /** Throws a RangeError that names the field if the configuration is beyond a limit, or of the wrong kind. */
+  constructor(carillon: Carillon, config: WorkerConfig, handler: Handler) {
+    this[setupKey] = new WorkerSetup(carillon, config, handler);
+  }
+
+  /**
+   * Claims and runs executions until `stop` is aborted, or until the server refuses the claims for good, which it rejects
+   * with. Then it claims no more, lets handlers go on for the grace, aborts their signals, waits for them, and gives back
+   * uncounted what they did not finish. `hurry` ends what is left of the grace.
+   *
+   * It also stops when `maxStuck` handlers are stuck. It does not wait for those, and rejects: the process should then exit.
+   */
+  async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
+    const setup = this[setupKey];
+    const { logger } = setup.config;
+    const platform =
+      (await setup.carillon[openPlatformKey]?.(setup.config, logger)) ??
+      portablePlatform(logger, "its client has a custom or web transport; use connect from /node");
+    try {
+      await new Run(setup, platform).run(stop, hurry);
+    } finally {
+      platform.close();
+    }
+  }
+}
+
+/** @internal The checked arguments of a worker. */
+export class WorkerSetup {
+  readonly carillon: Carillon;
+  readonly handler: Handler;
+  readonly config: Required<Omit<WorkerConfig, "leaseMs" | "stuckAfterMs">> & WorkerConfig;
+  readonly prepare: ReturnType<typeof preparations.get>;
+
   constructor(carillon: Carillon, config: WorkerConfig, handler: Handler) {
     if (!Array.isArray(config.queues)) {
       throw new RangeError(`queues: want a list of names, is ${typeof config.queues}`);
@@ -124,7 +154,7 @@ export class Worker {
     }
     whole("concurrency", this.config.concurrency, 1, 1000);
     whole("prefetch", this.config.prefetch, 0, 1000);
-    if (this.config.prefetch > 0 && !carillon.openPlatform) {
+    if (this.config.prefetch > 0 && !carillon[openPlatformKey]) {
       throw new RangeError("prefetch: want a client from connect of /node");
     }
     whole("claimBytes", this.config.claimBytes, 0, 32 << 20);
@@ -141,33 +171,14 @@ export class Worker {
     }
   }
 
-  /**
-   * Claims and runs executions until `stop` is aborted, or until the server refuses the claims for good, which it rejects
-   * with. Then it claims no more, lets handlers go on for the grace, aborts their signals, waits for them, and gives back
-   * uncounted what they did not finish. `hurry` ends what is left of the grace.
-   *
-   * It also stops when `maxStuck` handlers are stuck. It does not wait for those, and rejects: the process should then exit.
-   */
-  async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
-    const { logger } = this.config;
-    const platform =
-      (await this.carillon.openPlatform?.(this.config, logger)) ??
-      portablePlatform(logger, "its client has a custom or web transport; use connect from /node");
-    try {
-      await new Run(this, platform).run(stop, hurry);
-    } finally {
-      platform.close();
-    }
-  }
-
-  /** @internal A claim that does not wait. */
+  /** A claim that does not wait. */
   claimRequest(claimId: string, firstTry: boolean, maxExecutions: number) {
     const { name: worker, queues, weights, leaseMs, claimBytes: maxBytes } = this.config;
     const lease = leaseMs === undefined ? undefined : durationFromMs(leaseMs);
     return { worker, queues, weights, claimId, firstTry, maxExecutions, maxBytes, lease };
   }
 
-  /** @internal One claim, repeated under its id until it is answered, for a while. */
+  /** One claim, repeated under its id until it is answered, for a while. */
   async claim(
     claimId: string,
     firstTry: boolean,

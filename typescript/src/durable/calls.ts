@@ -1,4 +1,6 @@
-import { NonRetryable, type Execution } from "../execution.js";
+import type { Delivery } from "../delivery.js";
+import { NonRetryable } from "../execution.js";
+import { awaitedKey } from "../keys.js";
 import { warnOfUsage } from "../usage.js";
 import { Suspended } from "./types.js";
 
@@ -25,7 +27,7 @@ export interface DurableRuntime {
 export class Calls {
   /** The suspension or failure that ends the attempt, whatever the handler does with it. */
   halted: Error | undefined;
-  readonly #execution: Execution;
+  readonly #delivery: Delivery;
   readonly #runtime: DurableRuntime | undefined;
   /** Includes the parked calls. These promises never reject. */
   readonly #unfinished = new Set<Promise<void>>();
@@ -37,10 +39,10 @@ export class Calls {
   #closed: Suspended | undefined;
   #idleTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(execution: Execution, runtime: DurableRuntime | undefined) {
-    this.#execution = execution;
+  constructor(delivery: Delivery, runtime: DurableRuntime | undefined) {
+    this.#delivery = delivery;
     this.#runtime = runtime;
-    const { signal } = execution.control;
+    const { signal } = delivery.control;
     signal.addEventListener("abort", () => this.#parked.length > 0 && this.halt(signal.reason as Error));
   }
 
@@ -112,7 +114,7 @@ export class Calls {
     return new Promise((_, reject) => {
       // Sleeps and waits come first, so that maxAwaits drops children rather than deadlines.
       this.#parked[cause === "wait" ? "unshift" : "push"]({ names, cause, reject });
-      const { signal } = this.#execution.control;
+      const { signal } = this.#delivery.control;
       if (this.halted || signal.aborted) {
         this.halt(this.halted ?? (signal.reason as Error));
       } else if (this.#closed) {
@@ -138,7 +140,7 @@ export class Calls {
   }
 
   suspend(awaits: string[], awaitsAll: boolean): void {
-    this.halt(Object.assign(new Suspended(`the job is suspended at "${awaits[0]}"`), { awaits, awaitsAll }));
+    this.halt(Object.assign(new Suspended(`the job is suspended at "${awaits[0]}"`), { [awaitedKey]: { awaits, awaitsAll } }));
   }
 
   /** Always rejects with Suspended, because any other error ends the process if the handler does not await the branch yet. */
@@ -164,7 +166,7 @@ export class Calls {
   }
 
   throwIfHalted(): void {
-    const { signal } = this.#execution.control;
+    const { signal } = this.#delivery.control;
     if (this.halted || signal.aborted) {
       throw this.halted ?? this.halt(signal.reason as Error);
     }
@@ -177,7 +179,7 @@ export class Calls {
   /** Waits for the calls that the handler has left in progress. It then throws if the attempt was halted. */
   async close(hasReturned: boolean): Promise<void> {
     if (hasReturned && !this.halted && this.#unfinished.size > 0) {
-      const { logger, logFields } = this.#execution;
+      const { logger, logFields } = this.#delivery;
       warnOfUsage(logger, `handler "${logFields.task}" returned before its durable calls had ended; await each one, and do not race them`);
     }
     this.#rejectParked((this.#closed = new Suspended("the attempt has ended")));
@@ -189,7 +191,7 @@ export class Calls {
 }
 
 /** Calls a handler, and lets its durable calls override the outcome. */
-export async function withDurableOutcome<T>(e: Execution, handler: () => T): Promise<Awaited<T>> {
+export async function withDurableOutcome<T>(e: Delivery, handler: () => T): Promise<Awaited<T>> {
   let hasReturned = false;
   try {
     const result = await handler();

@@ -1,6 +1,6 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
-import type { Execution } from "../execution.js";
+import type { Delivery } from "../delivery.js";
 import type { JobSpecSchema } from "../gen/carillon/v1/job_pb.js";
 import { JournalKind, JournalState, type JournalEntry, type RecordJournalItemSchema } from "../gen/carillon/v1/journal_service_pb.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "../json.js";
@@ -26,21 +26,21 @@ export interface JournalStore {
 export class Journal {
   readonly calls: Calls;
   readonly store: JournalStore;
-  readonly #execution: Execution;
+  readonly #delivery: Delivery;
   readonly #usedNames = new Set<string>();
   readonly #children = new Map<Child, { entry: JournalEntry; decode: Decode }>();
   #loaded: Promise<Map<string, JournalEntry>> | undefined;
 
-  constructor(execution: Execution, store: JournalStore, runtime: DurableRuntime | undefined) {
-    this.calls = new Calls(execution, runtime);
-    this.#execution = execution;
+  constructor(delivery: Delivery, store: JournalStore, runtime: DurableRuntime | undefined) {
+    this.calls = new Calls(delivery, runtime);
+    this.#delivery = delivery;
     this.store = store;
   }
 
   async run(name: string, fn: (key: string) => unknown): Promise<unknown> {
     let entry = await this.#use(name, JournalKind.RUN);
     if (entry === undefined) {
-      const value = await this.calls.runFunction({ name, key: await stepKey(this.#execution.id, name) }, fn).catch((error) => {
+      const value = await this.calls.runFunction({ name, key: await stepKey(this.#delivery.id, name) }, fn).catch((error) => {
         this.#usedNames.delete(name);
         throw error;
       });
@@ -151,7 +151,7 @@ export class Journal {
   }
 
   async #load(): Promise<Map<string, JournalEntry>> {
-    const entries = this.#execution.lease.hasJournal ? await this.store.load().catch(this.#halt) : [];
+    const entries = this.#delivery.lease.hasJournal ? await this.store.load().catch(this.#halt) : [];
     return new Map(entries.map((entry) => [entry.name, entry]));
   }
 
@@ -190,7 +190,7 @@ export class Journal {
 
   #warnOfChange(change: string | undefined): void {
     if (change !== undefined) {
-      warnOfUsage(this.#execution.logger, `a durable step of handler "${this.#execution.logFields.task}": ${change}; use plain JSON`);
+      warnOfUsage(this.#delivery.logger, `a durable step of handler "${this.#delivery.logFields.task}": ${change}; use plain JSON`);
     }
   }
 }

@@ -1,7 +1,8 @@
 import { create, toBinary } from "@bufbuild/protobuf";
-import type { Carillon } from "../client.js";
+import { serviceOf, type Carillon } from "../client.js";
+import type { Delivery } from "../delivery.js";
 import { CarillonError, Code, isRefused, mayRepeat } from "../errors.js";
-import { Interrupted, NonRetryable, type Execution } from "../execution.js";
+import { Interrupted, NonRetryable } from "../execution.js";
 import { RecordJournalItemSchema } from "../gen/carillon/v1/journal_service_pb.js";
 import type { JournalEntry, RecordJournalItem, RecordJournalResult } from "../gen/carillon/v1/journal_service_pb.js";
 import { backoff, sleep } from "../time.js";
@@ -30,10 +31,14 @@ export class JournalSender {
   constructor(
     private readonly carillon: Carillon,
     private readonly runEnded: AbortSignal,
-    private readonly interrupt: (e: Execution, reason: Interrupted) => void,
+    private readonly interrupt: (e: Delivery, reason: Interrupted) => void,
   ) {}
 
-  storeFor(e: Execution): JournalStore {
+  get #journals(): Carillon["journals"] {
+    return serviceOf(this.carillon, "journals");
+  }
+
+  storeFor(e: Delivery): JournalStore {
     return {
       load: () => this.#load(e),
       record: (name, entry) => {
@@ -44,12 +49,13 @@ export class JournalSender {
     };
   }
 
-  async #load(e: Execution): Promise<JournalEntry[]> {
+  async #load(e: Delivery): Promise<JournalEntry[]> {
     const entries: JournalEntry[] = [];
     let pageToken = "";
+    const { signal } = e.control;
     const loadPage = () =>
-      this.carillon.journals.loadJournal({ id: e.id, leaseToken: e.token, pageToken }, { signal: e.control.signal }).catch((error: CarillonError) => {
-        e.control.signal.throwIfAborted();
+      this.#journals.loadJournal({ id: e.id, leaseToken: e.token, pageToken }, { signal }).catch((error: CarillonError) => {
+        signal.throwIfAborted();
         throw error.code === Code.FailedPrecondition ? new Interrupted("lost") : error;
       });
     do {
@@ -72,7 +78,7 @@ export class JournalSender {
     return item.entry.case === "run" && !duplicate ? { ...entry!, result: item.entry.value.result } : entry!;
   }
 
-  async #retry<T>(e: Execution, action: string, call: () => Promise<T>): Promise<T> {
+  async #retry<T>(e: Delivery, action: string, call: () => Promise<T>): Promise<T> {
     let deadline = Infinity;
     for (let tries = 1; ; tries++) {
       const began = performance.now();
@@ -106,7 +112,8 @@ export class JournalSender {
 
   async #send(batch: Write[]): Promise<void> {
     try {
-      const { results } = await this.carillon.journals.recordJournal({ items: batch.map(({ item }) => item) }, { signal: this.runEnded, timeoutMs });
+      const items = batch.map(({ item }) => item);
+      const { results } = await this.#journals.recordJournal({ items }, { signal: this.runEnded, timeoutMs });
       batch.forEach(({ resolve }, i) => resolve(results[i]!));
     } catch (error) {
       if (batch.length > 1 && isRefused(CarillonError.from(error))) {

@@ -1,6 +1,7 @@
 /** The public types and errors of durable steps. The calls are methods of `Execution`. */
 import { brand } from "../brand.js";
 import { NonRetryable } from "../execution.js";
+import { awaitedKey } from "../keys.js";
 
 type Omitted = undefined | symbol | ((...args: never[]) => unknown);
 type Refused = bigint | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | Promise<unknown>;
@@ -64,8 +65,7 @@ export class ChildFailed extends Error {
 /** Thrown by a durable call to end an attempt that has to wait. It is not a failure, and the job waits even if the handler catches it. */
 export class Suspended extends Error {
   override readonly name = "Suspended";
-  /** @internal The journal entries to wait for. */ awaits: string[] = [];
-  /** @internal */ awaitsAll = false;
+  /** @internal The journal entries to wait for. */ [awaitedKey] = { awaits: [] as string[], awaitsAll: false };
 }
 
 brand({ ChildFailed, Suspended });

@@ -1,4 +1,6 @@
+import type { Delivery } from "../delivery.js";
 import { Release, type Execution } from "../execution.js";
+import { deliveryKey } from "../keys.js";
 import { errorText } from "../outcome.js";
 import { currentWaitObserver, type WaitObserver } from "../result-waits.js";
 import { packError, unpackError, type Done, type FromChild, type ServerCall } from "./protocol.js";
@@ -14,7 +16,7 @@ export const timing = {
 /** How long a child may take to load its module. */
 const loadMs = 60_000;
 
-async function callServer(e: Execution, call: ServerCall): Promise<unknown> {
+async function callServer(e: Delivery, call: ServerCall): Promise<unknown> {
   if (call.method === "items") {
     return e.listItems(call.step, call.pageToken);
   }
@@ -33,7 +35,7 @@ export class Child {
   #state: "alive" | "ending" | "ended" = "alive";
   /** Receives the response to the request in progress, or the reason why the child has ended. */
   #respond: ((end: Done | Error) => void) | undefined;
-  #job: { e: Execution; observer: WaitObserver | undefined } | undefined;
+  #job: { e: Delivery; execution: Execution; observer: WaitObserver | undefined } | undefined;
   #logger: Pick<Console, "warn"> = console;
   #crash: Error | undefined;
   #killTimer: ReturnType<typeof setTimeout> | undefined;
@@ -49,15 +51,17 @@ export class Child {
   }
 
   /** Runs a job. If the signal is aborted, it settles only when the handler has ended or the child is dead. */
-  async run(e: Execution, signal: AbortSignal, measuresMemory: boolean): Promise<Uint8Array | undefined> {
+  async run(execution: Execution, signal: AbortSignal, measuresMemory: boolean): Promise<Uint8Array | undefined> {
+    const e = execution[deliveryKey];
+    const { headers, payload, progress } = execution; // Middleware may have replaced them.
     const abort = () => {
       this.#spawned.send({ carillon: "abort", reason: packError(signal.reason) });
       this.#killIn(timing.killAfterMs, new Error(`the worker ended it, because it ignored its signal (${errorText(signal.reason)})`));
     };
     // Cloning a view would copy its whole buffer, which has the payloads of the other jobs too.
-    const lease = { ...e.lease, headers: { ...e.headers }, payload: new Uint8Array(e.payload), progress: new Uint8Array(e.progress) };
+    const lease = { ...e.lease, headers: { ...headers }, payload: new Uint8Array(payload), progress: new Uint8Array(progress) };
     this.jobs++;
-    this.#job = { e, observer: currentWaitObserver() };
+    this.#job = { e, execution, observer: currentWaitObserver() };
     this.#logger = e.logger;
     this.#spawned.send({ carillon: "run", lease, capturesLogs: e.log.onLines !== undefined, measuresMemory });
     e.isKillable = true;
@@ -136,7 +140,7 @@ export class Child {
       case "warn":
         return this.#logger.warn(message.text);
       case "progress":
-        return this.#job?.e.setProgress(message.progress);
+        return this.#job?.execution.setProgress(message.progress);
       case "request":
         return this.#job && callServer(this.#job.e, message.call)
           .then((value) => ({ value }), (error) => ({ error: packError(error) }))

@@ -2,11 +2,13 @@
 import { format } from "node:util";
 import { parentPort, Worker } from "node:worker_threads";
 import type { Load } from "../bootstrap.js";
+import type { Delivery } from "../delivery.js";
 import { withDurableOutcome } from "../durable/calls.js";
 import { Journal, type JournalStore } from "../durable/journal.js";
 import { nodeRuntime } from "../durable/runtime.js";
 import { Suspended } from "../durable/types.js";
 import { Execution } from "../execution.js";
+import { awaitedKey, deliveryKey } from "../keys.js";
 import { resultBytes } from "../outcome.js";
 import { observeWaits } from "../wait-context.js";
 import type { Handler } from "../worker.js";
@@ -18,7 +20,7 @@ declare const load: Load;
 const orphanWatch = (parentPid: number) => `setInterval(() => process.ppid === ${parentPid} || process.kill(-process.pid, "SIGKILL"), 250)`;
 
 let handler: Handler;
-let current: Execution | undefined;
+let current: Delivery | undefined;
 /** The callers that wait for the worker's responses, by the number of the request. */
 const callers = new Map<number, (response: ToChild & { carillon: "response" }) => void>();
 let requests = 0;
@@ -55,7 +57,7 @@ async function loadHandler({ url, parentPid, args }: ToChild & { carillon: "load
 }
 
 async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Promise<Uint8Array> {
-  const e = (current = new Execution(lease));
+  const e = (current = new Execution(lease)[deliveryKey]);
   // What a handler leaves running must not write to the next job.
   const forward = (message: FromChild) => current === e && send(message);
   e.hasNews = () => forward({ carillon: "progress", progress: e.news! });
@@ -80,13 +82,13 @@ async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Prom
     };
   }
   try {
-    const handle = () => withDurableOutcome(e, () => handler(e, e.control.signal));
+    const handle = () => withDurableOutcome(e, () => handler(e.execution, e.control.signal));
     return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), handle));
   } finally {
     // The worker remembers it too, because its middleware may catch the error.
     const halted = e.journal?.calls.halted;
     if (halted instanceof Suspended) {
-      send({ carillon: "suspended", awaits: halted.awaits, awaitsAll: halted.awaitsAll });
+      send({ carillon: "suspended", ...halted[awaitedKey] });
     } else if (halted) {
       send({ carillon: "halted", error: packError(halted) });
     }

@@ -1,6 +1,7 @@
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { Release, type Execution } from "../execution.js";
+import { deliveryKey } from "../keys.js";
 import { preparations, whole, type Handler } from "../worker.js";
 import { Child } from "./child.js";
 import { childKey } from "./protocol.js";
@@ -45,7 +46,7 @@ export function isolate(module: URL | string, options: IsolateOptions = {}): Han
   const pools = new WeakMap<AbortSignal, Pool>();
   const poolOf = (ended: AbortSignal) => pools.get(ended) ?? pools.set(ended, new Pool(url, { mode, maxJobs, maxMemoryBytes }, ended)).get(ended)!;
   const withoutWorker = new AbortController().signal;
-  const handler: Handler = (e, signal) => poolOf(e.runEnded ?? withoutWorker).run(e, signal);
+  const handler: Handler = (e, signal) => poolOf(e[deliveryKey].runEnded ?? withoutWorker).run(e, signal);
   preparations.set(handler, (stop, ended) => poolOf(ended).prepare(stop));
   return handler;
 }
@@ -77,8 +78,9 @@ class Pool {
 
   async run(e: Execution, signal: AbortSignal): Promise<Uint8Array | undefined> {
     e.enforceTimeout();
-    e.timeout?.pause(); // Starting a child is not the job's time.
-    const child = await this.#take(signal).finally(() => e.timeout?.resume());
+    const { timeout } = e[deliveryKey];
+    timeout?.pause(); // Starting a child is not the job's time.
+    const child = await this.#take(signal).finally(() => timeout?.resume());
     try {
       signal.throwIfAborted();
       return await child.run(e, signal, this.#options.maxMemoryBytes < Number.MAX_SAFE_INTEGER);

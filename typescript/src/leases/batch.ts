@@ -3,6 +3,7 @@ import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Execution } from "../execution.js";
 import { ExchangeResponseSchema } from "../gen/carillon/v1/exchange_service_pb.js";
 import { ClaimResponseSchema, CompleteItemSchema, type CompleteItem, type Lease } from "../gen/carillon/v1/worker_service_pb.js";
+import { deliveryKey } from "../keys.js";
 import { released } from "../outcome.js";
 import type { Claim, Response } from "./protocol.js";
 import { LeaseTable, Stage } from "./table.js";
@@ -28,7 +29,7 @@ export class TrackedLease {
   readonly #index: number;
 
   constructor(lease: Lease, receivedAt: number, table: LeaseTable, index: number) {
-    const { logFields, leaseMs } = new Execution(lease);
+    const { logFields, leaseMs } = new Execution(lease)[deliveryKey];
     this.ids = { executionId: lease.executionId, leaseToken: lease.leaseToken };
     this.logFields = logFields;
     this.leaseMs = leaseMs;

@@ -1,0 +1,88 @@
+/** The library's own state of an execution. Middleware and handlers never see it, so they can store any name on the `Execution`. */
+import { durationMs } from "@bufbuild/protobuf/wkt";
+import type { Journal } from "./durable/journal.js";
+import type { Execution } from "./execution.js";
+import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
+import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import { deliveryKey, linesKey } from "./keys.js";
+import type { AttemptLog, LogLines } from "./logs.js";
+import { unguarded, type GuardedLease } from "./platform.js";
+import type { Countdown } from "./timeout.js";
+
+/** One delivery of an execution to a worker, from the claim until its outcome is reported. */
+export class Delivery {
+  /** What the handler receives. */
+  readonly execution: Execution;
+  readonly lease: Lease;
+  readonly id: string;
+  readonly attempt: number;
+  readonly token: string;
+  readonly leaseMs: number;
+  /** The lines of the execution's log, even after middleware has replaced `execution.log`. */
+  readonly log: LogLines;
+  readonly control = new AbortController();
+  /** When the attempt times out, on the clock of performance.now. */
+  readonly timeoutAt: number | undefined;
+  /** The progress that the server does not have yet. */
+  news: Uint8Array | undefined;
+  /** Is called when `news` has been set. */
+  hasNews: () => void = () => {};
+  /** The heartbeat in flight that carries progress. */
+  carrying: Promise<unknown> | undefined;
+  /** When the last such heartbeat was sent, on the clock of performance.now. */
+  lastCarried = 0;
+  /** Is set by `Execution.enforceTimeout`. */
+  enforcesTimeout = false;
+  /** Requests a heartbeat by a time on the clock of performance.now. */
+  beatBy: (at: number) => void = () => {};
+  guard: GuardedLease = unguarded;
+  /** The worker's logger. */
+  logger: Pick<Console, "warn"> = console;
+  /** Is aborted when the worker's run has ended. */
+  runEnded: AbortSignal | undefined;
+  /** Runs out at the attempt timeout. */
+  timeout: Countdown | undefined;
+  /** Whether the handler runs in a child that is killed if it does not end. */
+  isKillable = false;
+  listItems: (step: string, pageToken: string) => Promise<ListItemsResponse> = () =>
+    Promise.reject(new TypeError("items: the execution does not come from a worker; in a test, use the server of /testing"));
+  /** Is set by the first durable call. */
+  journal: Journal | undefined;
+  /** Is set while a worker runs the handler. */
+  newJournal: (() => Journal) | undefined;
+
+  constructor(execution: Execution, lease: Lease, log: AttemptLog) {
+    this.execution = execution;
+    this.lease = lease;
+    this.id = lease.executionId;
+    this.attempt = lease.attempt;
+    this.token = lease.leaseToken;
+    this.leaseMs = Math.max(1000, lease.leaseLength ? durationMs(lease.leaseLength) : 0);
+    this.log = log[linesKey];
+    this.timeoutAt = lease.attemptTimeout && performance.now() + durationMs(lease.attemptTimeout);
+  }
+
+  /** Identifies the attempt in the worker's log. */
+  get logFields(): { execution: string; attempt: number; job: string; task: string } {
+    const { headers, step } = this.execution;
+    return { execution: this.id, attempt: this.attempt, job: this.lease.jobId, task: headers.handler || (step ?? "") };
+  }
+
+  get isSuspended(): boolean {
+    return this.journal?.calls.isSuspended ?? false;
+  }
+
+  openJournal(): Journal | undefined {
+    return (this.journal ??= this.newJournal?.());
+  }
+}
+
+/** Returns undefined for an object that a test passes in place of an execution. */
+export function deliveryOf(execution: Execution): Delivery | undefined {
+  return execution[deliveryKey];
+}
+
+/** Returns the logger of the worker that runs an execution. */
+export function loggerOf(execution: Execution): Pick<Console, "warn"> {
+  return deliveryOf(execution)?.logger ?? console;
+}

@@ -35,6 +35,9 @@ var releasedRowKinds = map[int][]string{1: {
 }, 3: {
 	"c", "f", "qc", // recurring job in firing order, member of a sequence, receipt of a job whose id was reused
 	"i", "gi", "v", "y", "gv", // attempt log, workflow run, ended step, and their expiry; t9 exists only after a full log entry
+}, 4: {
+	"zr", "zj", "gz", // index of recurring jobs, journal and its expiry
+	"qf", // fairness key of a create that got a tagged id; qo exists only during a requeue by filter
 }}
 
 // releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See node/control.
@@ -45,6 +48,7 @@ var releasedControlKeys = map[int][]string{
 		"/records/consumers/", "/records/verifications/", "/records/backup",
 	},
 	3: {"/split", "/split/auto", "/records/archive"},
+	4: {"/records/archiving", "/records/encryption"},
 }
 
 func upToLevel(byLevel map[int][]string, level int) (all []string) {
@@ -58,7 +62,7 @@ func upToLevel(byLevel map[int][]string, level int) (all []string) {
 func rowKind(key []byte) string {
 	kind := string(key[:1])
 	switch key[0] {
-	case fsm.KindIdempotency, fsm.KindSettings, fsm.KindPermit:
+	case fsm.KindIdempotency, fsm.KindSettings, fsm.KindPermit, fsm.KindExtended:
 		return kind + string(key[1])
 	case fsm.KindTimer:
 		return fmt.Sprint(kind, key[1+8])

@@ -113,6 +113,15 @@ func awaitLevel(s *server, want int) {
 	s.await(fmt.Sprint("the level is ", want), func() bool { return level(s) == want })
 }
 
+// afterUpgrade runs a script on a release's data once the current binary has raised it to the newest level.
+func afterUpgrade(t *testing.T, f *fixture, script func(*server), flags ...string) {
+	t.Helper()
+	must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
+		awaitLevel(s, fsm.MaxLevel)
+		script(s)
+	}, append(flags, raiseLevel)...))
+}
+
 func TestStoppedDirectoryOpensWholeAndRisesToTheNewestLevel(t *testing.T) {
 	withCurrentBinary(t, 1, func(t *testing.T, f *fixture) { expectWhole(t, f, stoppedArchive, true) })
 }

@@ -46,8 +46,7 @@ func TestUpgradedNodeContinuesTheHistoryOfItsArchive(t *testing.T) {
 
 func TestStalledSequenceAndFailedWorkflowResumeInOrder(t *testing.T) {
 	withCurrentBinary(t, 3, func(t *testing.T, f *fixture) {
-		must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
-			awaitLevel(s, fsm.MaxLevel)
+		afterUpgrade(t, f, func(s *server) {
 			resume := func(deadLetter any, queue, nameField string, want ...any) {
 				s.call("ExecutionService.RequeueDeadLetters", `{"requestId": %q, "executionIds": [%q]}`, "resume-"+queue, deadLetter)
 				var got []any
@@ -63,6 +62,6 @@ func TestStalledSequenceAndFailedWorkflowResumeInOrder(t *testing.T) {
 			}
 			resume(executionOf(s, "{stalled}opened"), "ordered", "jobId", "{stalled}opened", "{stalled}changed", "{stalled}closed")
 			resume(runOf(s, "flow-dead"), "steps", "step", "charge", "ship")
-		}, raiseLevel))
+		})
 	})
 }

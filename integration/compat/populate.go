@@ -16,10 +16,10 @@ const (
 )
 
 var (
-	fixtureTenants = []string{"default", "acme", "dormant", "closed"}
+	fixtureTenants = []string{"default", "acme", "dormant", "closed", "carillon.connectors"}
 	fixtureQueues  = []string{
 		"mail", "reports", "limited", "frozen", "failures", "running", "history", "audited", "keyed", "timed", "bulk",
-		"logged", "ordered", "steps",
+		"logged", "ordered", "steps", "durable", "children", "exact", "cleanup", "upgrading", "scheduled",
 	}
 )
 

@@ -64,8 +64,12 @@ func (r *recorder) recordKilled(ctx context.Context) error {
 		awaitArchived(s) // The first bases are empty, so a verification replays every command.
 		populateAccess(s, &r.report)
 		populateBeforeOutage(s)
+		failWatchedJob(s, "before-the-connector")
 	}, append(r.continuous.serveFlags, "--shards", "2")...)
 	if err != nil {
+		return err
+	}
+	if err := r.runConnector(ctx, dir); err != nil {
 		return err
 	}
 	err = r.serve(ctx, dir, fixtureOutageEnd, os.Kill, func(s *server) {
@@ -78,6 +82,13 @@ func (r *recorder) recordKilled(ctx context.Context) error {
 		populateSequences(s, &r.report)
 		populateWorkflows(s, &r.report)
 		populateReusedID(s, &r.report)
+		populateJournals(s, &r.report)
+		populateSignals(s, &r.report)
+		populateChildren(s, &r.report)
+		populateExactKeyLimits(s, &r.report)
+		populateCleanupAndUpgradeWait(s, &r.report)
+		populateScheduleSet(s)
+		populateStoppedConnector(s, &r.report)
 		populateSplit(s, &r.report)
 		r.OpenLeases = append(r.OpenLeases, populateAfterOutage(s)...)
 		observeWhenSettled(s, r.Requests)
@@ -90,6 +101,16 @@ func (r *recorder) recordKilled(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(r.save(killedArchive), r.save(backupArchive), r.save(encryptedBackupArchive))
+}
+
+// runConnector is the only start with a connector, which would otherwise change the state while that is observed.
+func (r *recorder) runConnector(ctx context.Context, dir string) error {
+	n, err := newNotifier(r.scratch)
+	if err != nil {
+		return err
+	}
+	flags := append(r.continuous.serveFlags, n.serveFlag)
+	return r.serve(ctx, dir, connectorStart, syscall.SIGTERM, func(s *server) { populateConnector(s, n) }, flags...)
 }
 
 func (r *recorder) backUp(s *server, archive string, flags ...string) {

@@ -25,16 +25,12 @@ import (
 func TestRollingUpgradeFromTheReleaseDuringADeferralMissesNothing(t *testing.T) {
 	f := newFleet(t, 3, "--shards", "1", "--raise-level-after", "2s")
 	f.startRelease()
-	b := newDeferredBacklog(f)
-	b.awaitDeferral(initialLateness)
-
 	first := f.others(f.leader(0))[0]
 	f.upgradeNode(first, func() {})
-	b.awaitDeferral(fsm.MissedAfterMS * time.Millisecond)
-	f.moveLeader(0, first)
+	b := newDeferredBacklog(f)
+	b.handOverDeferral(first)
 	for _, s := range f.others(first) {
 		b.completeBatch()
-		t.Logf("%s has read %v timers as the leader", f.name(first), first.metric("carillon_timer_rows_read_total"))
 		f.verify()
 		f.upgradeNode(s, func() {})
 	}
@@ -61,15 +57,17 @@ func TestRollingUpgradeFromTheReleaseDuringADeferralMissesNothing(t *testing.T) 
 
 const (
 	deferredQueue = "deferred"
-	// congestingBatch is above the 500 leases in flight at which a queue is congested, however fast the machine is.
+	// congestingBatch is above the 500 leases in flight at which a queue is congested.
 	congestingBatch = 600
+	// overdueLateness is that of the jobs that start a deferral. ExplainJob reports a backlog only for jobs that are 5 s late.
+	overdueLateness = 6 * time.Second
 	// initialLateness is that of the jobs that are added to a deferral. It shortens the wait until they would count as missed.
 	initialLateness = 45 * time.Second
 )
 
-// A deferredBacklog makes a leader of the release defer the jobs of one flow. A deferral begins when overdue timers meet a congested queue
-// and a busy replica loop, and lasts while the queue is congested at least every 2 s. The worker therefore claims large batches, and releases
-// them so that a small backlog lasts.
+// A deferredBacklog makes a leader of the release defer the jobs of one flow.
+// A deferral lasts only while the queue is congested or the replica loop is busy.
+// The worker therefore claims large batches, and releases them so that a small backlog lasts.
 type deferredBacklog struct {
 	*fleet
 	// created counts the jobs, whose ids are their numbers. lastDue is the due time of the last.
@@ -89,32 +87,47 @@ func newDeferredBacklog(f *fleet) *deferredBacklog {
 	return b
 }
 
-// awaitDeferral waits until a leader of the release defers jobs that are later than lateness. It starts a deferral whenever there is none.
-func (b *deferredBacklog) awaitDeferral(lateness time.Duration) {
-	await(b.t, fmt.Sprint("the release defers jobs that are later than ", lateness), func() bool {
-		age := time.Since(b.lastDue)
-		switch leader := b.leader(0); {
-		case leader.binary == "":
+// handOverDeferral makes an upgraded node the leader once a leader of the release defers jobs that would otherwise count as missed.
+// It starts a deferral whenever there is none.
+func (b *deferredBacklog) handOverDeferral(upgraded *server) {
+	var overloaded atomic.Pointer[server]
+	defer b.overload(&overloaded)()
+	await(b.t, "the release defers jobs that are over a minute late", func() bool {
+		leader := b.leader(0)
+		if leader == upgraded {
 			b.moveLeader(0, b.others(leader)[0])
+			return false
+		}
+		overloaded.Store(leader)
+		switch age := time.Since(b.lastDue); {
 		case !b.defersLastJob(leader):
-			b.overload(leader)
+			b.add(leader, 3*congestingBatch, overdueLateness)
 		case age < initialLateness:
-			// The release may fire a timer for every four leases, and these jobs must outlast that. Small batches are accepted in time.
+			// These jobs must outlast the moments in which the leader is not busy and fires timers. Small batches are accepted in time.
 			for range 12 {
 				b.add(leader, congestingBatch, initialLateness)
 			}
 			b.t.Logf("%s is deferring, after %d jobs", b.name(leader), b.created)
 		default:
-			return age > lateness
+			return age > fsm.MissedAfterMS*time.Millisecond
 		}
 		return false
+	})
+	b.moveLeader(0, upgraded)
+	// The leases of one batch have far fewer timers.
+	await(b.t, "the upgraded leader has read the deferred timers", func() bool {
+		return upgraded.metric("carillon_timer_rows_read_total") > congestingBatch
 	})
 }
 
 // defersLastJob reports whether the last job is still a timer, in a shard that has stored a deferral.
 func (b *deferredBacklog) defersLastJob(leader *server) bool {
+	if b.created == 0 {
+		return false
+	}
 	explain := carillonv1connect.NewActivityServiceClient(leader.http, leader.url("")).ExplainJob
-	return b.created > 0 && strings.Contains(call(b.t, explain, &carillonv1.ExplainJobRequest{Id: fmt.Sprint(b.created - 1)}).String(), "is deferred")
+	explanation := call(b.t, explain, &carillonv1.ExplainJobRequest{Id: fmt.Sprint(b.created - 1)})
+	return strings.Contains(explanation.String(), "in the backlog of a busy server")
 }
 
 func (b *deferredBacklog) add(s *server, jobs int, lateness time.Duration) {
@@ -125,22 +138,25 @@ func (b *deferredBacklog) add(s *server, jobs int, lateness time.Duration) {
 	b.created += jobs
 }
 
-// overload adds overdue jobs while it suspends the leader for most of the time. The replica loop measures its work in elapsed time, so it
-// then counts as busy even on a fast machine.
-func (b *deferredBacklog) overload(leader *server) {
+// overload suspends a leader for most of the time, and keeps the worker from pausing, until stop is called.
+// The replica loop measures its work in elapsed time, so it then counts as busy even on a fast machine.
+func (b *deferredBacklog) overload(leader *atomic.Pointer[server]) (stop func()) {
 	b.isEager.Store(true)
 	var throttle sync.WaitGroup
-	defer throttle.Wait()
-	defer b.isEager.Store(false)
 	throttle.Go(func() {
 		for b.isEager.Load() {
 			time.Sleep(50 * time.Millisecond)
-			_ = leader.cmd.Process.Signal(syscall.SIGSTOP) // add fails if the process has ended
-			time.Sleep(250 * time.Millisecond)
-			_ = leader.cmd.Process.Signal(syscall.SIGCONT)
+			if s := leader.Load(); s != nil {
+				_ = s.cmd.Process.Signal(syscall.SIGSTOP) // add fails if the process has ended
+				time.Sleep(250 * time.Millisecond)
+				_ = s.cmd.Process.Signal(syscall.SIGCONT)
+			}
 		}
 	})
-	b.add(leader, 5000, 2*time.Second)
+	return func() {
+		b.isEager.Store(false)
+		throttle.Wait()
+	}
 }
 
 func (b *deferredBacklog) completeBatch() {

@@ -16,8 +16,8 @@ import (
 // featureJobs is the number of jobs of each kind in a round. There are several so that they land on leaders of both versions.
 const featureJobs = 8
 
-// A featureUser uses the features of levels 2 and 3 in rounds. Each round has its own queue, and begins at one stage of an upgrade and ends
-// at the next.
+// A featureUser uses the released job features in rounds.
+// Each round has its own queue, and begins at one stage of an upgrade and ends at the next.
 type featureUser struct {
 	t      *testing.T
 	fleet  *fleet
@@ -116,8 +116,8 @@ func (u *featureUser) claimOrdered(payload string) *carillonv1.Lease {
 	return lease
 }
 
-// failForUpgrade fails last attempts with wait_for_upgrade, which every replica must ignore below level 4.
-func (u *featureUser) failForUpgrade(wantWait bool) {
+// failForUpgrade fails last attempts with wait_for_upgrade, which must keep them from becoming dead letters.
+func (u *featureUser) failForUpgrade() {
 	for i := range featureJobs {
 		s, queue := u.fleet.nodes[i%len(u.fleet.nodes)], fmt.Sprint("unknown-task-", i)
 		_, err := u.client.Create(u.t.Context(), client.Job{Queue: queue, Retry: &client.RetryPolicy{MaxAttempts: 1}})
@@ -125,12 +125,12 @@ func (u *featureUser) failForUpgrade(wantWait bool) {
 		report := failed(s.claimForAnHour("w", queue), "w", "unknown task")
 		report.GetFailed().WaitForUpgrade = durationpb.New(time.Hour)
 		state := call(u.t, s.workers().CompleteExecution, report).GetState()
-		if waits := state != carillonv1.ExecutionState_EXECUTION_STATE_DEAD; waits != wantWait {
-			u.t.Errorf("round %d: %s is %v after a failure with wait_for_upgrade", u.round, report.Id, state)
-		} else if waits { // The drill ends only when nothing is left to run.
-			_, err := u.client.CancelExecutions(u.t.Context(), &carillonv1.CancelExecutionsRequest{Filter: &carillonv1.JobFilter{Queue: queue}})
-			u.check(err)
+		if state == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
+			u.t.Errorf("round %d: %s is a dead letter after a failure with wait_for_upgrade", u.round, report.Id)
 		}
+		// The drill ends only when nothing is left to run.
+		_, err = u.client.CancelExecutions(u.t.Context(), &carillonv1.CancelExecutionsRequest{Filter: &carillonv1.JobFilter{Queue: queue}})
+		u.check(err)
 	}
 }
 

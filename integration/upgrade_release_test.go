@@ -23,28 +23,34 @@ const releasedBinaryEnv = "CARILLON_RELEASED_BINARY"
 // Three nodes of the last release are upgraded one at a time while recurring jobs fire and a client submits one-shot jobs.
 // Every acknowledged job and every occurrence must complete exactly once, and the replicas must agree at every stage. The
 // released features, including splits and the archive, are in use throughout. Two splits follow, with the released binary as a client.
+// Executions that the release has suspended resume at every stage, and repeat no recorded step.
 func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	f := newFleet(t, 3, "--shards", "4", "--raise-level-after", "2s")
 	site := newArchiveSite(t)
 	site.attach(f.nodes...)
 	released := f.startRelease()
 	d := f.drill(8)
-	releasedLevel := f.levels()
+	releasedLevel := fmt.Sprint(fsm.MaxLevel - 1)
 	features := f.useJobFeatures()
 	load := f.submit()
 	load.awaitMore()
+	suspended := f.suspendJobs(2*len(f.nodes) + 1)
 
 	for i, s := range f.nodes {
 		if level := f.levels(); level != releasedLevel {
-			t.Fatalf("the level went from %s to %s while %s still runs the release", releasedLevel, level, f.name(s))
+			t.Fatalf("the level is %s while %s still runs the release, want %s", level, f.name(s), releasedLevel)
 		}
-		f.upgradeNode(s, load.awaitMore)
+		f.upgradeNode(s, func() {
+			load.awaitMore()
+			suspended.resumeOrders()
+		})
 		// An upgraded node must also lead replicas of the release, not only follow them.
 		f.moveLeader(i, s)
 		if i < len(f.nodes)-1 {
 			f.splitDuring(uint32(4-i), func() {})
-			features.failForUpgrade(false)
 		}
+		features.failForUpgrade()
+		suspended.resumeOrders()
 		load.awaitMore()
 		features.endRound()
 		features.beginRound()
@@ -52,8 +58,9 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 		t.Logf("%s is upgraded; %d jobs acknowledged so far", f.name(s), load.acknowledged.Load())
 	}
 	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
-	features.failForUpgrade(true)
 	f.splitUnderReleasedClients(released)
+	suspended.resumeOrders()
+	suspended.finish()
 	features.endRound()
 	load.awaitMore()
 

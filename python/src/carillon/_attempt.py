@@ -65,10 +65,10 @@ class Attempt:
 
     def __init__(self, host: Host, number: int, lease: Message) -> None:
         self.execution = Execution(lease, lambda data: host.send(("checkpoint", number, data)))
-        self.execution._list_items = lambda request: host.app.client.aio.call(
+        self.execution._carillon_list_items = lambda request: host.app.client.aio.call(
             "StepService/ListItems", {"id": lease["executionId"], "leaseToken": lease["leaseToken"], **request}, idempotent=True
         )
-        self._journal = self.execution._journal
+        self._journal = self.execution._carillon_journal
         self._journal.store = ServerStore(host.batcher, lease, self.execution.cancelled)
         self._journal.report_lost_lease = lambda: host.send(("lost", number))
         self.thread_calls: set[Future[Any]] = set()
@@ -253,7 +253,7 @@ class Attempt:
         if self._journal.failure is Failure.INTERRUPTED:  # The lease process may not have confirmed a lost lease yet.
             self.execution.reason = self.execution.reason or "lease_lost"
         if isinstance(error, Snooze):
-            return {"snoozed": error._message}
+            return {"snoozed": error._carillon_message}
         if isinstance(error, Interrupted | asyncio.CancelledError) and self.execution.reason:
             if self.execution.reason != "timeout":
                 return {"failed": {"error": f"interrupted: {self.execution.reason}"}}

@@ -62,7 +62,7 @@ def run_worker(app: App, flags: Mapping[str, Any], load: Callable[[], App]) -> N
         worker = Worker(app, flags["queue"], **options)
     except ValueError as error:
         raise UsageError(str(error)) from None
-    worker._load = load
+    worker._carillon_run.load = load
     try:
         worker.run()
     except CarillonError as error:

@@ -25,7 +25,7 @@ class Loader:
     def __init__(self, app: App, load: Callable[[], App] | None) -> None:
         self._load = pickle.dumps(load or _locate(app))  # Unpickling it may import the application.
         self._parts = _parts(app)
-        self._settings = app.client.aio._settings
+        self._settings = app.client.aio._carillon_settings
         self._argv = sys.argv
 
     def load(self) -> App:
@@ -35,9 +35,9 @@ class Loader:
         _is_loading = False
         if missing := self._parts - _parts(app):
             raise StartFailed(f"the imported app lacks {', '.join(sorted(missing))}; {_ADVICE}")
-        if vars(app.client.aio._settings) != vars(self._settings):  # The program has replaced the client, as tests do.
+        if vars(app.client.aio._carillon_settings) != vars(self._settings):  # The program has replaced the client, as tests do.
             app.client.close()
-            app.client.aio._settings = self._settings
+            app.client.aio._carillon_settings = self._settings
         return app
 
 

@@ -78,7 +78,7 @@ class Once:
             raise NonRetryable(f"the key of once must be a string of 1 to {_MAX_KEY_BYTES} bytes of UTF-8 without NUL characters")
         self._adapter = adapter
         self._hint = _hints.hints_of(function).get("return", Any)
-        step = enclosing_run(execution._journal)
+        step = enclosing_run(execution._carillon_journal)
         self._history = _histories.setdefault(step or execution, _History()) if key is None else _History()
         if step and key is None:
             key = step.key()

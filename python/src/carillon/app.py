@@ -138,7 +138,7 @@ class App:
             raise TypeError("middleware must be functions that take an execution and return a context manager")
         self.client = Client(addresses, **options)
         self.tasks: dict[str, Task[..., Any, Any]] = {}
-        self._defaults = merge_options({}, defaults or {})
+        self._carillon_defaults = merge_options({}, defaults or {})
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
@@ -148,7 +148,7 @@ class App:
     def task(self, /, *, name: str | None = None, **options: Unpack[Options]) -> _Decorator: ...
     def task(self, function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Unpack[Options]) -> Any:
         """Declares a function as a task. Its name, by default the function's, is the kind of its jobs in all languages."""
-        merged = merge_options(self._defaults, options)
+        merged = merge_options(self._carillon_defaults, options)
 
         def declare(function: Callable[..., Any]) -> Task[..., Any, Any]:
             if not callable(function):
@@ -164,7 +164,7 @@ class App:
 
     def job(self, kind: str, argument: object = None, **options: Unpack[Options]) -> Job[Any]:
         """Prepares a job whose handler is in another program or language."""
-        merged = merge_options(self._defaults, options)
+        merged = merge_options(self._carillon_defaults, options)
         spec = job_spec(kind, _values.encode(argument, f"the argument of {kind}"), merged)
         return Job(self, spec, merged.get("idempotency_key"), Any, merged.get("create_before"))
 
@@ -176,16 +176,16 @@ class App:
         """Prepares a job that consists of steps. Its result is that of the last listed step that succeeded."""
         if not steps or not all(isinstance(step, Step) for step in steps):
             raise TypeError("a workflow takes one or more steps, such as task.step() returns, as separate arguments")
-        merged = merge_options(self._defaults, options)
+        merged = merge_options(self._carillon_defaults, options)
         spec = job_spec(None, b"" if payload is None else _values.encode(payload, "the payload of the workflow"), merged)
         return Job(self, {**spec, "steps": [step.spec for step in steps]}, merged.get("idempotency_key"), Any, merged.get("create_before"))
 
     def sync_schedules(self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int) -> bool:
         """Declares all of a set's recurring jobs in the app's tenant, as AsyncClient.sync_schedules describes."""
-        return self.client.sync_schedules(name, schedules, version=version, tenant=self._defaults.get("tenant"))
+        return self.client.sync_schedules(name, schedules, version=version, tenant=self._carillon_defaults.get("tenant"))
 
     async def sync_schedules_async(self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int) -> bool:
-        return await self.client.aio.sync_schedules(name, schedules, version=version, tenant=self._defaults.get("tenant"))
+        return await self.client.aio.sync_schedules(name, schedules, version=version, tenant=self._carillon_defaults.get("tenant"))
 
     def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""

@@ -40,8 +40,8 @@ class AsyncClient:
     """
 
     def __init__(self, addresses: str | Sequence[str] | None = None, **options: Unpack[ClientOptions]) -> None:
-        self._settings = Settings(addresses, options)
-        self._connections: dict[int, Connection] = {}  # By process id, because a forked child cannot share its parent's.
+        self._carillon_settings = Settings(addresses, options)
+        self._carillon_connections: dict[int, Connection] = {}  # By process id, because a forked child cannot share its parent's.
 
     async def __aenter__(self) -> Self:
         return self
@@ -51,13 +51,15 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Closes the connections. A later call opens new ones."""
-        if connection := self._connections.pop(os.getpid(), None):
+        if connection := self._carillon_connections.pop(os.getpid(), None):
             await _background.run_async(connection.close())
 
     async def enqueue(self, job: Job[R]) -> JobHandle[R]:
         """Returns when the job is stored durably."""
         request = create_request(job.spec, job.idempotency_key, job.create_before)
-        receipt = await self._run(lambda connection: connection.call("JobService/CreateJob", request, revision=request_revision(request)))
+        receipt = await self._carillon_run(
+            lambda connection: connection.call("JobService/CreateJob", request, revision=request_revision(request))
+        )
         return JobHandle(self, receipt, job.result_type)
 
     async def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
@@ -67,7 +69,7 @@ class AsyncClient:
         """
         jobs = list(jobs)
         requests = [create_request(job.spec, job.idempotency_key, job.create_before) for job in jobs]
-        receipts = await self._run(lambda connection: create_many(connection, requests))
+        receipts = await self._carillon_run(lambda connection: create_many(connection, requests))
         results: list[JobHandle[Any] | CarillonError] = [
             receipt if isinstance(receipt, CarillonError) else JobHandle(self, receipt, job.result_type)
             for job, receipt in zip(jobs, receipts, strict=True)
@@ -81,7 +83,7 @@ class AsyncClient:
         """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
         spec = recurring_spec(job.spec, recurrence)
         request = {"id": id, "job": spec, "idempotencyKey": new_key()}
-        await self._run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(spec)))
+        await self._carillon_run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(spec)))
 
     async def sync_schedules(
         self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int, tenant: str | None = None
@@ -99,7 +101,7 @@ class AsyncClient:
                 specs[id] = recurring_spec(entry[0].spec, entry[1])
             except (TypeError, ValueError) as error:
                 raise type(error)(f"schedule {id}: {error}") from None
-        return await self._run(lambda connection: ScheduleSync(connection, name, specs, version, tenant).run())
+        return await self._carillon_run(lambda connection: ScheduleSync(connection, name, specs, version, tenant).run())
 
     async def delete(self, id: str, *, tenant: str | None = None) -> None:
         """Deletes a job, cancels its pending runs and asks workers to stop its running ones."""
@@ -136,13 +138,13 @@ class AsyncClient:
 
         Unless the call is idempotent, it is retried only if it is known to have had no effect.
         """
-        return await self._run(lambda connection: connection.call(method, request, idempotent=idempotent))
+        return await self._carillon_run(lambda connection: connection.call(method, request, idempotent=idempotent))
 
-    async def _run(self, operation: Callable[[Connection], Awaitable[R]]) -> R:
+    async def _carillon_run(self, operation: Callable[[Connection], Awaitable[R]]) -> R:
         async def run() -> R:
-            if os.getpid() not in self._connections:
-                self._connections[os.getpid()] = Connection(self._settings)
-            return await operation(self._connections[os.getpid()])
+            if os.getpid() not in self._carillon_connections:
+                self._carillon_connections[os.getpid()] = Connection(self._carillon_settings)
+            return await operation(self._carillon_connections[os.getpid()])
 
         return await _background.run_async(run())
 
@@ -284,7 +286,7 @@ class JobHandle(Generic[R_co]):
                 ({"forget": [forget] if isinstance(forget, str) else list(forget)}, (4, "forget")) if forget else ({}, (1, ""))
             )
             method, request = "ExecutionService/RequeueDeadLetters", {"executionIds": [execution["id"]], "requestId": new_key(), **fields}
-            response = await self._client._run(lambda connection: connection.call(method, request, revision=revision))
+            response = await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
             if int(response["task"].get("doneCount", 0)):
                 return
         raise CarillonError("failed_precondition", f"job {self.id} is not a dead letter")
@@ -308,7 +310,7 @@ class JobHandle(Generic[R_co]):
 
     async def _wait(self, timeout: Duration | None) -> Message | None:
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
-        return await self._client._run(lambda connection: self._poll(connection, deadline))
+        return await self._client._carillon_run(lambda connection: self._poll(connection, deadline))
 
     async def _poll(self, connection: Connection, deadline: float) -> Message | None:
         """Returns the execution once it has ended, or None at the deadline."""

@@ -51,7 +51,9 @@ class Snooze(Exception):
 
     def __init__(self, until: Duration | datetime) -> None:
         super().__init__(until)
-        self._message = {"until": timestamp("until", until)} if isinstance(until, datetime) else {"delay": duration("until", until)}
+        self._carillon_message = (
+            {"until": timestamp("until", until)} if isinstance(until, datetime) else {"delay": duration("until", until)}
+        )
 
 
 class Interrupted(BaseException):
@@ -99,42 +101,43 @@ class Execution:
         """Why cancelled is set."""
         self.logger = logging.LoggerAdapter(_logger, {"execution_id": self.id, "job_id": self.job_id, "attempt": self.attempt})
         """A logger at level INFO, whose records name the execution."""
-        self._checkpoint: str = lease.get("progress", "")
-        self._send_checkpoint = send_checkpoint
-        self._list_items: Callable[[Message], Awaitable[Message]] | None = None
-        self._journal = Journal(self.id, self.cancelled, Interrupted)
+        # Private names begin with _carillon, so that middleware can store any name of its own here.
+        self._carillon_checkpoint: str = lease.get("progress", "")
+        self._carillon_send_checkpoint = send_checkpoint
+        self._carillon_list_items: Callable[[Message], Awaitable[Message]] | None = None
+        self._carillon_journal = Journal(self.id, self.cancelled, Interrupted)
 
     @property
     def checkpoint(self) -> Any:
         """The JSON value that this attempt or an earlier one has saved last, or None."""
-        return _values.parse(base64.b64decode(self._checkpoint), "the checkpoint")
+        return _values.parse(base64.b64decode(self._carillon_checkpoint), "the checkpoint")
 
     def save_checkpoint(self, value: object) -> None:
         """Saves up to 16 KiB of JSON for the next attempt. It is sent in the background, so after a crash an earlier one may remain."""
         data = _values.encode(value, "the checkpoint")
         if len(data) > _MAX_CHECKPOINT_BYTES:
             raise ValueError(f"the checkpoint has {len(data)} bytes, and the limit is 16 KiB")
-        self._checkpoint = to_base64(data)
-        self._send_checkpoint(self._checkpoint)
+        self._carillon_checkpoint = to_base64(data)
+        self._carillon_send_checkpoint(self._carillon_checkpoint)
 
     def items(self, step: str) -> Iterator[StepItem]:
         """Iterates over the items that an ancestor of this step has started, in order. It fetches a page at a time."""
         token: str | None = ""
         while token is not None:
-            items, token = _background.run(self._items(step, token))
+            items, token = _background.run(self._carillon_items(step, token))
             yield from items
 
     async def items_async(self, step: str) -> AsyncIterator[StepItem]:
         token: str | None = ""
         while token is not None:
-            items, token = await self._items(step, token)
+            items, token = await self._carillon_items(step, token)
             for item in items:
                 yield item
 
-    async def _items(self, step: str, token: str) -> tuple[list[StepItem], str | None]:
-        if self._list_items is None:
+    async def _carillon_items(self, step: str, token: str) -> tuple[list[StepItem], str | None]:
+        if self._carillon_list_items is None:
             raise RuntimeError("items works only in a task that a worker has started; in a test, use carillon.testing")
-        page = await self._list_items({"step": step, "pageToken": token})
+        page = await self._carillon_list_items({"step": step, "pageToken": token})
         return [StepItem(execution) for execution in page.get("executions", [])], page.get("nextPageToken") or None
 
     def raise_if_cancelled(self) -> None:
@@ -147,24 +150,24 @@ class Execution:
 
         An exception stores nothing, and a crash before the result is stored repeats the function. It cannot make durable calls.
         """
-        with self._as_current():
-            return cast(_R, run_inline(Call(self._journal).run(name, functools.partial(function, *args, **kwargs))))
+        with self._carillon_as_current():
+            return cast(_R, run_inline(Call(self._carillon_journal).run(name, functools.partial(function, *args, **kwargs))))
 
     async def run_async(self, name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        return cast(_R, await AsyncCall(self._journal).run(name, functools.partial(function, *args, **kwargs)))
+        return cast(_R, await AsyncCall(self._carillon_journal).run(name, functools.partial(function, *args, **kwargs)))
 
     def durable_key(self) -> str:
         """In a function of run, returns an idempotency key that is the same in every attempt. once uses it by default."""
-        if not (call := enclosing_run(self._journal)):
+        if not (call := enclosing_run(self._carillon_journal)):
             raise RuntimeError("durable_key works only in a function that run has called")
         return call.key()
 
     def sleep(self, name: str, until: Duration | datetime) -> None:
         """Suspends the task for a duration, which counts from the first call, or until a time."""
-        run_inline(Call(self._journal).sleep(name, until))
+        run_inline(Call(self._carillon_journal).sleep(name, until))
 
     async def sleep_async(self, name: str, until: Duration | datetime) -> None:
-        await AsyncCall(self._journal).sleep(name, until)
+        await AsyncCall(self._carillon_journal).sleep(name, until)
 
     @overload
     def wait(self, signal: str, timeout: Duration | None = None) -> Any: ...
@@ -172,45 +175,45 @@ class Execution:
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
         """Suspends the task until it has the signal. Returns the payload, True if that is absent, or None at the timeout."""
-        return run_inline(Call(self._journal).wait(signal, timeout, payload_type))
+        return run_inline(Call(self._carillon_journal).wait(signal, timeout, payload_type))
 
     @overload
     async def wait_async(self, signal: str, timeout: Duration | None = None) -> Any: ...
     @overload
     async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
-        return await AsyncCall(self._journal).wait(signal, timeout, payload_type)
+        return await AsyncCall(self._carillon_journal).wait(signal, timeout, payload_type)
 
     def wait_any(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
         """Suspends the task until it has one of up to 100 signals. Returns the first, or None at the timeout."""
-        return run_inline(Call(self._journal).wait_any(name, signals, timeout))
+        return run_inline(Call(self._carillon_journal).wait_any(name, signals, timeout))
 
     async def wait_any_async(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
-        return await AsyncCall(self._journal).wait_any(name, signals, timeout)
+        return await AsyncCall(self._carillon_journal).wait_any(name, signals, timeout)
 
     def start(self, name: str, job: Startable[_R]) -> Child[_R]:
         """Creates a child from task.job(...) or a workflow. It is cancelled if this job ends first, other than as a dead letter."""
-        return run_inline(Call(self._journal).start(name, job))
+        return run_inline(Call(self._carillon_journal).start(name, job))
 
     async def start_async(self, name: str, job: Startable[_R]) -> Child[_R]:
-        return await AsyncCall(self._journal).start(name, job)
+        return await AsyncCall(self._carillon_journal).start(name, job)
 
     def gather(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
         """Suspends the task until all the children have ended. Returns a result or a JobFailed for each, in order."""
-        return run_inline(Call(self._journal).gather(children))
+        return run_inline(Call(self._carillon_journal).gather(children))
 
     async def gather_async(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
-        return await AsyncCall(self._journal).gather(children)
+        return await AsyncCall(self._carillon_journal).gather(children)
 
     def first(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
         """Suspends the task until one of up to 100 children has ended. Returns the first, or None at the timeout."""
-        return run_inline(Call(self._journal).first(name, children, timeout))
+        return run_inline(Call(self._carillon_journal).first(name, children, timeout))
 
     async def first_async(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
-        return await AsyncCall(self._journal).first(name, children, timeout)
+        return await AsyncCall(self._carillon_journal).first(name, children, timeout)
 
     @contextlib.contextmanager
-    def _as_current(self) -> Iterator[None]:
+    def _carillon_as_current(self) -> Iterator[None]:
         """Makes current and once work in a thread that the task has started."""
         token = running.set(self)
         try:

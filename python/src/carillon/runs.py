@@ -119,7 +119,7 @@ class WorkflowRun:
             request["repeatSteps"] = [repeat_steps] if isinstance(repeat_steps, str) else list(repeat_steps)
             revision = (4, "repeat_steps")
         method = "ExecutionService/RequeueDeadLetters"
-        response = await self._client._run(lambda connection: connection.call(method, request, revision=revision))
+        response = await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
         if not int(response["task"].get("doneCount", 0)):
             raise CarillonError("failed_precondition", f"run {run_id} is not a dead letter")
 
@@ -131,7 +131,7 @@ class WorkflowRun:
         run_id = (await self._page({"pageSize": 1}))["run"]["id"]  # self.id may be that of a step.
         request, revision = ({"skipCleanup": True}, (4, "skip_cleanup")) if skip_cleanup else ({}, (1, ""))
         method = "ExecutionService/CancelExecution"
-        await self._client._run(lambda connection: connection.call(method, {"id": run_id, **request}, revision=revision))
+        await self._client._carillon_run(lambda connection: connection.call(method, {"id": run_id, **request}, revision=revision))
 
     async def _executions(self, step: str | None, failed_only: bool, token: str) -> tuple[list[StepExecution], str | None]:
         page = await self._page({"step": step, "failedOnly": failed_only, "pageToken": token})

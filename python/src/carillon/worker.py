@@ -80,8 +80,8 @@ class Worker:
             raise ValueError("max_tasks_per_process, max_memory_per_process and max_prefetch need processes")
         if stuck_after is not None and not seconds("stuck_after", stuck_after):
             raise ValueError("stuck_after must be positive")
-        self._wait_for_upgrade = seconds("wait_for_upgrade", wait_for_upgrade)
-        if self._wait_for_upgrade > 7 * 24 * 3600:
+        upgrade_seconds = seconds("wait_for_upgrade", wait_for_upgrade)
+        if upgrade_seconds > 7 * 24 * 3600:
             raise ValueError(f"wait_for_upgrade must be at most 7 days, but is {wait_for_upgrade}")
         if lease is not None and not 1 <= seconds("lease", lease) <= 24 * 3600:
             raise ValueError(f"lease must be 1 second to 24 hours, but is {lease}")
@@ -93,10 +93,8 @@ class Worker:
             "weights": dict(queues) if isinstance(queues, Mapping) else None,
             "lease": None if lease is None else duration("lease", lease),
         }
-        self._app = app
-        self._capture_logs = capture_logs
-        self._config = Config(
-            app.client.aio._settings,
+        config = Config(
+            app.client.aio._carillon_settings,
             claim,
             slots,
             seconds("grace", grace),
@@ -104,50 +102,81 @@ class Worker:
             max_stuck=math.inf if max_stuck == -1 else slots if max_stuck is None else _count("max_stuck", max_stuck, 1, slots),
             pool=None if processes is None else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, capture_logs),
         )
-        self._load: Callable[[], App] | None = None  # Set by a command that knows how task processes can load the app.
-        self._leases = LeaseProcess()
-        self._attempts: dict[int, Attempt] = {}  # By the numbers that the lease process gives them.
-        self._threads = _threads.Threads()
-        self._has_run = False
+        self._carillon_run = _Run(self, app, config, capture_logs, upgrade_seconds)
 
     def run(self) -> None:
         """Works until stop is called or, in the main thread, until SIGTERM, SIGINT or SIGHUP. A second signal ends the grace period.
 
         It outlasts outages. It raises CarillonError if the server rejects its claims permanently, WorkerStuck at max_stuck, and
-        RuntimeError if its processes cannot start.
+        RuntimeError if its processes cannot start. It calls run_async, so a subclass needs to override only that.
         """
         with _signals.on_stop_signals(self.stop):
-            asyncio.run(self._run(owns_loop=True))
+            asyncio.run(self._carillon_run.run_on_own_loop())
 
     async def run_async(self) -> None:
         """Is like run, but async tasks use the caller's event loop and signals are left alone. Cancelling it calls stop."""
-        await self._run(owns_loop=False)
+        await self._carillon_run.run()
 
-    async def _run(self, *, owns_loop: bool) -> None:
+    def stop(self) -> None:
+        """Begins a graceful shutdown and returns. A second call ends the grace period. It is safe in any thread and in signal handlers."""
+        self._carillon_run.stop()
+
+
+class _Run:
+    """The private state and methods of a Worker. They are kept apart, so that its subclasses can use any name."""
+
+    def __init__(self, worker: Worker, app: App, config: Config, capture_logs: bool, wait_for_upgrade: float) -> None:
+        self.load: Callable[[], App] | None = None  # Set by a command that knows how task processes can load the app.
+        self._worker = worker
+        self._app = app
+        self._config = config
+        self._capture_logs = capture_logs
+        self._wait_for_upgrade = wait_for_upgrade
+        self._leases = LeaseProcess()
+        self._attempts: dict[int, Attempt] = {}  # By the numbers that the lease process gives them.
+        self._threads = _threads.Threads()
+        self._own_executor: _threads.Executor | None = None  # That of the loop that Worker.run has created.
+        self._is_in_run_async = False
+        self._has_run = False
+
+    async def run_on_own_loop(self) -> None:
+        self._own_executor = self._install_executor(owns_loop=True)
+        if self._is_in_run_async:  # An override of run_async has called run in another thread, and would be called without end.
+            return await self.run()
+        self._is_in_run_async = True
+        try:
+            await self._worker.run_async()
+        finally:
+            self._is_in_run_async = False
+
+    async def run(self) -> None:
         _loading.refuse_nested_worker()
         if self._has_run:
             raise RuntimeError("a worker runs only once; create another")
         self._has_run = True
-        serving = asyncio.create_task(self._serve(_threads.install_executor(self._config.concurrency + 32, owns_loop)))
+        serving = asyncio.create_task(self._serve(self._install_executor(owns_loop=False) or self._own_executor))
         try:
             await asyncio.shield(serving)
         except asyncio.CancelledError:
-            self.stop()
+            self._worker.stop()
             await serving
             raise
 
     def stop(self) -> None:
-        """Begins a graceful shutdown and returns. A second call ends the grace period. It is safe in any thread and in signal handlers."""
         self._leases.stop()
+
+    def _install_executor(self, *, owns_loop: bool) -> _threads.Executor | None:
+        return _threads.install_executor(self._config.concurrency + 32, owns_loop)
 
     async def _serve(self, executor: _threads.Executor | None) -> None:
         config = self._final_config()
-        host = Host(self.name, self._app, asyncio.get_running_loop(), self._wait_for_upgrade, self._leases.send_paced, self._finish)
+        name = self._worker.name
+        host = Host(name, self._app, asyncio.get_running_loop(), self._wait_for_upgrade, self._leases.send_paced, self._finish)
         capture = _logs.Capture(host)
         if self._capture_logs and not config.pool:
             logging.root.addHandler(capture)
         processes = f" with {config.concurrency} processes" if config.pool else ""
-        log.info("worker %s is serving the queues %s%s", self.name, ", ".join(self.queues), processes)
+        log.info("worker %s is serving the queues %s%s", name, ", ".join(self._worker.queues), processes)
         try:
             await self._leases.run(config, lambda message: self._receive(host, message))
         finally:
@@ -170,7 +199,7 @@ class Worker:
         if not self._config.pool:
             return dataclasses.replace(self._config, may_kill_worker=threading.current_thread() is threading.main_thread())
         setup = pickle.dumps(
-            (self.name, _loading.Loader(self._app, self._load), _logs.levels(), self._capture_logs, self._wait_for_upgrade)
+            (self._worker.name, _loading.Loader(self._app, self.load), _logs.levels(), self._capture_logs, self._wait_for_upgrade)
         )
         return dataclasses.replace(self._config, pool=dataclasses.replace(self._config.pool, setup=setup))
 
@@ -178,7 +207,7 @@ class Worker:
         match message:
             case ("start", number, lease):
                 started = self._attempts[number] = Attempt(host, number, lease)
-                self.attempts_started += 1
+                self._worker.attempts_started += 1
                 started.start(contextvars.copy_context(), lambda work: self._threads.run(work, len(self._attempts)))
             case ("interrupt", number, reason):
                 if attempt := self._attempts.get(number):
@@ -190,7 +219,7 @@ class Worker:
                     text += "\n" + attempt.stack()
                 log.warning("%s", text.strip())
             case ("started", total):
-                self.attempts_started = total
+                self._worker.attempts_started = total
             case ("log", level, text):
                 log.log(level, "%s", text)
             case ("record", fields, was_handled):

@@ -97,7 +97,7 @@ class TaskBackend(BaseTaskBackend):
         return None
 
     def _from_server(self, id: str) -> TaskResult | None:
-        request = {"id": id, "tenant": self.app._defaults.get("tenant")}
+        request = {"id": id, "tenant": self.app._carillon_defaults.get("tenant")}
         try:
             job = self.app.client.call("JobService/GetJob", request, idempotent=True)["job"]
             result = _results.from_job(self.alias, job)
@@ -112,7 +112,7 @@ class TaskBackend(BaseTaskBackend):
     def _from_outbox(self, id: str) -> TaskResult | None:
         for alias in config_of(self.alias).databases:
             spec, error = _backlog.find(alias, id)
-            if spec.get("id") == id and spec.get("tenant") == self.app._defaults.get("tenant"):
+            if spec.get("id") == id and spec.get("tenant") == self.app._carillon_defaults.get("tenant"):
                 result = _results.from_job(self.alias, spec)
                 if error:
                     _results.fail(result, error)

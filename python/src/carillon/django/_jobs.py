@@ -75,7 +75,7 @@ def check_arguments(task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) 
 
 def new_result_id(app: App, task: Task) -> str:
     """Returns a job id that the server will not change. A result needs its id before the outbox has delivered the job."""
-    merged = merge_options(app._defaults, getattr(task.func, "_carillon_options", Options()))
+    merged = merge_options(app._carillon_defaults, getattr(task.func, "_carillon_options", Options()))
     key = merged.get("sequence_key") or (merged.get("tag_id") and merged.get("fairness_key"))
     return (tag_of(key) if key else "") + new_job_id()
 

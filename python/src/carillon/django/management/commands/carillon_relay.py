@@ -30,7 +30,7 @@ class Command(BaseCommand):
         try:
             backend = backend_named(options["backend"])
             connection = connections[options["database"] or next(iter(config_of(backend.alias).databases), "default")]
-            environment = client_environment(backend.app.client.aio._settings)
+            environment = client_environment(backend.app.client.aio._carillon_settings)
             environment["CARILLON_DATABASE_URL"] = database_url(connection.vendor, connection.settings_dict)
         except ImproperlyConfigured as error:
             raise CommandError(str(error)) from None

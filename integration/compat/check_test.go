@@ -57,11 +57,16 @@ func repoFile(t *testing.T, name string) string {
 	return string(content)
 }
 
+// surfaceOf returns the surface whose baseline is named file.
+func surfaceOf(file string) surface {
+	return surfaces[slices.IndexFunc(surfaces, func(s surface) bool { return s.file == file })]
+}
+
 // recordSurface records the surface whose baseline is named file. It returns a function that checks a later version of the
 // tree and expects one reported change for each of want, and no other.
 func recordSurface(t *testing.T, file string, released files) func(current files, want ...string) {
 	t.Helper()
-	s := surfaces[slices.IndexFunc(surfaces, func(s surface) bool { return s.file == file })]
+	s := surfaceOf(file)
 	baselines := t.TempDir()
 	if err := s.record(t.Context(), newTree(t, released), filepath.Join(baselines, file)); err != nil {
 		t.Fatal(err)

@@ -41,11 +41,16 @@ var surfaces = []surface{
 	listSurface("REST routes", "routes.txt", listRoutes),
 	listSurface("command line", "cli.txt", listCommandLine),
 	listSurface("TypeScript exports", "typescript.txt", listTypeScript),
-	{"Python API", "python.txt", recordPython, comparePython},
+	{"TypeScript signatures", typeScriptSignaturesFile, recordTypeScriptSignatures, compareTypeScriptSignatures},
+	{"Python API", pythonAPIFile, recordPython("api"), comparePython},
+	{"Python defaults", pythonDefaultsFile, recordPython("defaults"), comparePython},
 }
 
 // releasesWithout lists, by baseline, the releases that did not have a surface. Any other missing baseline is an error.
-var releasesWithout = map[string][]string{"python.txt": {"1dfba2b", "b177a15"}}
+var releasesWithout = map[string][]string{
+	pythonAPIFile:      {"1dfba2b", "b177a15"},
+	pythonDefaultsFile: {"1dfba2b", "b177a15"},
+}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -106,6 +111,7 @@ func checkReleases(ctx context.Context, t *tree, surfaces []surface, testdata st
 	if err != nil {
 		return err
 	}
+	t.releases = dirs
 	var errs []error
 	for _, dir := range dirs {
 		fmt.Fprintln(out, "release", filepath.Base(dir))

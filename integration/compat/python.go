@@ -6,17 +6,26 @@ import (
 	"path/filepath"
 )
 
-func recordPython(ctx context.Context, t *tree, baseline string) error {
-	out, err := pythonAPI(ctx, t)
-	if err != nil {
-		return err
+const (
+	pythonAPIFile      = "python.txt"
+	pythonDefaultsFile = "python-defaults.txt"
+)
+
+// recordPython returns a function that records the baseline that a command of python_api.py prints.
+func recordPython(command string) func(context.Context, *tree, string) error {
+	return func(ctx context.Context, t *tree, baseline string) error {
+		out, err := pythonAPI(ctx, t, command)
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(baseline, out, 0o644)
 	}
-	return os.WriteFile(baseline, out, 0o644)
 }
 
 func comparePython(ctx context.Context, t *tree, baseline string) ([]string, error) {
-	out, err := pythonAPI(ctx, t, baseline)
-	return lines(out), err
+	return t.compareAtOnce(baseline, []string{pythonAPIFile, pythonDefaultsFile}, func(baselines []string) ([]byte, error) {
+		return pythonAPI(ctx, t, append([]string{"check"}, baselines...)...)
+	})
 }
 
 // pythonAPI runs python_api.py on the tree. The script imports the SDK, so it needs httpx and pytest.

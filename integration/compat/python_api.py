@@ -1,10 +1,11 @@
 """Records the public API of the Python SDK, or compares it with a baseline.
 
-    python_api.py SOURCE            prints the baseline of the package in the directory SOURCE
-    python_api.py SOURCE BASELINE   prints the incompatible changes
+    python_api.py SOURCE api                 prints the baseline of names and parameters of the package in the directory SOURCE
+    python_api.py SOURCE defaults            prints the baseline of the parameters' default values
+    python_api.py SOURCE check BASELINE...   prints "BASELINE<tab>CHANGE" for each incompatible change
 
 Each line of a baseline is "PATH: DESCRIPTION". A comparison looks each name up as a program would, so it does not matter which module
-defines it. Annotations and the values of defaults are not recorded.
+defines it. Annotations are not recorded.
 """
 
 from __future__ import annotations
@@ -28,6 +29,13 @@ from unittest import mock
 
 PACKAGE = "carillon"
 SPECIAL_METHODS = {"__init__", "__call__", "__enter__", "__exit__", "__aenter__", "__aexit__", "__iter__", "__aiter__", "__await__"}
+
+EQUIVALENT_DEFAULTS = {
+    # None means 10 unless processes is given, which a release with the default of 10 did not have.
+    ("carillon:Worker.__init__(concurrency)", "10", "None"),
+    ("carillon.worker:Worker.__init__(concurrency)", "10", "None"),
+}
+"""The defaults whose values have changed, although a call that omits them behaves as before."""
 
 Facts = Iterator[tuple[str, str]]
 
@@ -189,10 +197,45 @@ def describe_all(names: list[str]) -> dict[str, str]:
     return facts
 
 
+def defaults(name: str) -> Facts:
+    """Yields the default values of a function's parameters, or those of a class's methods. They are written as "= VALUE"."""
+    try:
+        value = pkgutil.resolve_name(name)
+    except (ImportError, AttributeError):
+        return
+    functions = {name: value}
+    if inspect.isclass(value):
+        members = [member for member in dir(value) if not member.startswith("_") or member in SPECIAL_METHODS]
+        functions = {f"{name}.{member}": inspect.getattr_static(value, member, None) for member in members}
+    for path, member in functions.items():
+        function = getattr(member, "__func__", member)
+        if inspect.isfunction(function) and function.__module__.partition(".")[0] == PACKAGE:
+            for position, parameter in enumerate(inspect.signature(function).parameters.values()):
+                if parameter.default is not parameter.empty:
+                    key = position if parameter.kind is parameter.POSITIONAL_ONLY else parameter.name
+                    yield f"{path}({key})", f"= {format_default(parameter.default)}"
+
+
+def format_default(value: object) -> str:
+    """Returns text that is the same in every process, and for equal numbers such as 20 and 20.0."""
+    if isinstance(value, float) and value.is_integer():
+        return repr(int(value))
+    if inspect.isfunction(value):  # Its repr would change when its class moves.
+        return f"<function {value.__name__}>"
+    if isinstance(value, set | frozenset):
+        return "{" + ", ".join(sorted(map(format_default, value))) + "}"
+    return re.sub(" at 0x[0-9a-fA-F]+", "", repr(value))
+
+
 def changes(baseline: Path) -> Iterator[str]:
-    released = dict(line.rsplit(": ", 1) for line in baseline.read_text().splitlines())
-    if not released:
+    lines = baseline.read_text().splitlines()
+    if not lines:
         sys.exit(f"{baseline} is empty: restore it, or run make compat-baselines")
+    return changed_defaults(lines) if ": = " in lines[0] else changed_api(lines)
+
+
+def changed_api(lines: list[str]) -> Iterator[str]:
+    released = dict(line.rsplit(": ", 1) for line in lines)
     current = describe_all([path for path, text in released.items() if text == "exported"])
     for path, old in released.items():
         if path not in current:
@@ -201,14 +244,29 @@ def changes(baseline: Path) -> Iterator[str]:
             yield f"{path}: was {old}, is {current[path]}"
 
 
-def main(source: str, baseline: str | None = None) -> None:
+def changed_defaults(lines: list[str]) -> Iterator[str]:
+    released = dict(line.split(": = ", 1) for line in lines)
+    names = {module + ":" + re.split("[.(]", member)[0] for module, member in (path.split(":") for path in released)}
+    current = {path: text.removeprefix("= ") for name in names for path, text in defaults(name)}
+    for path, old in released.items():
+        if path not in current:
+            yield f"{path}: the default was {old}, and there is none"
+        elif old != current[path] and (path, old, current[path]) not in EQUIVALENT_DEFAULTS:
+            yield f"{path}: the default was {old}, is {current[path]}"
+
+
+def main(source: str, command: str, *baselines: str) -> None:
     if not Path(source, PACKAGE).is_dir():  # An installed copy must not take its place.
         sys.exit(f"{source} has no package {PACKAGE}")
     sys.path.insert(0, source)
-    if baseline:
-        print(*changes(Path(baseline)), sep="\n")
-    else:
-        print(*(f"{path}: {text}" for path, text in sorted(describe_all(list(public_names(Path(source)))).items())), sep="\n")
+    if command == "check":
+        for baseline in baselines:
+            for change in changes(Path(baseline)):
+                print(f"{baseline}\t{change}")
+        return
+    names = list(public_names(Path(source)))
+    facts = describe_all(names) if command == "api" else {path: text for name in names if ":" in name for path, text in defaults(name)}
+    print(*(f"{path}: {text}" for path, text in sorted(facts.items())), sep="\n")
 
 
 if __name__ == "__main__":

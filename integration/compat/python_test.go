@@ -113,3 +113,29 @@ func TestToolsReportEachBreakOfThePythonAPI(t *testing.T) {
 	}
 	recordSurface(t, "python.txt", released)(broken, want...)
 }
+
+func TestToolsKeepPythonDefaults(t *testing.T) {
+	t.Parallel()
+	released := edited(t, releasedPython,
+		"['App']", "[]",
+		"async def close(self): ...", "async def close(self, grace=20): ...\n    @classmethod\n    def load(cls, path='a: b'): ...",
+		"def call(target, /, *args): ...", "def call(target=None, /, *args, unset=object(), tags={'a', 'b', 'c'}): ...",
+	)
+	expect := recordSurface(t, pythonDefaultsFile, released)
+	expect(edited(t, released,
+		"grace=20", "grace=20.0, force=False",
+		"class App:", "class _Base:",
+		"def once(db, function, *, key=None)", "class App(_Base): ...\ndef once(db, function=None, key=None, *, strict=False)",
+		"call(target=", "call(function=",
+		"{'a', 'b', 'c'}", "{'c', 'b', 'a'}",
+	))
+	expect(edited(t, released,
+		"factor: int = 2", "factor: int = 3",
+		"grace=20", "grace=0",
+		"'a: b'", "'a: c'",
+		"key=None", "key=''",
+		"age=1", "age",
+		"target=None", "target=False",
+	), "Retry.__init__(factor): the default was 2, is 3", "App.close(grace):", "App.load(path):", "once(key):",
+		"prune(age): the default was 1, and there is none", "call(0):")
+}

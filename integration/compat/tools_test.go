@@ -135,6 +135,7 @@ func TestToolsRejectAMissingOrEmptyBaseline(t *testing.T) {
 	t.Parallel()
 	contents := protoTree(t)
 	maps.Copy(contents, releasedPython)
+	maps.Copy(contents, typeScriptTree(releasedDeclarations))
 	source := newTree(t, contents)
 	missing, empty := t.TempDir(), t.TempDir()
 	for _, s := range surfaces {

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -19,6 +21,8 @@ type tree struct {
 	scratch string
 	// prebuilt is the absolute path of the tree's binary, if make has built it already.
 	prebuilt string
+	// releases are the directories of all the releases that the tree is compared with.
+	releases []string
 	// cache holds the results of cached.
 	cache map[string][]string
 }
@@ -37,6 +41,35 @@ func (t *tree) cached(key string, compute func() ([]string, error)) ([]string, e
 	}
 	t.cache[key] = result
 	return result, nil
+}
+
+// compareAtOnce returns the changes against one baseline. It calls compare once, with the named files of all releases, because that
+// starts a program which takes long to load the tree. compare returns lines of the form "BASELINE<tab>CHANGE".
+func (t *tree) compareAtOnce(baseline string, names []string, compare func(baselines []string) ([]byte, error)) ([]string, error) {
+	if _, err := os.Stat(baseline); err != nil {
+		return nil, err
+	}
+	baselines := []string{baseline}
+	for _, dir := range t.releases {
+		for _, name := range names {
+			path := filepath.Join(dir, name)
+			if _, err := os.Stat(path); err == nil && path != baseline {
+				baselines = append(baselines, path)
+			}
+		}
+	}
+	slices.Sort(baselines)
+	all, err := t.cached("compare "+strings.Join(baselines, " "), func() ([]string, error) {
+		out, err := compare(baselines)
+		return lines(out), err
+	})
+	var changes []string
+	for _, line := range all {
+		if change, ok := strings.CutPrefix(line, baseline+"\t"); ok {
+			changes = append(changes, change)
+		}
+	}
+	return changes, err
 }
 
 // build compiles the tree's main package and returns the path of the binary.

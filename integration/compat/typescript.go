@@ -16,6 +16,31 @@ var (
 	exportAll         = regexp.MustCompile(`(?m)^export \* from "([^"]+)"`)
 )
 
+const typeScriptSignaturesFile = "typescript-signatures.txt"
+
+func recordTypeScriptSignatures(ctx context.Context, t *tree, baseline string) error {
+	out, err := typeScriptSignatures(ctx, t, "record")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(baseline, out, 0o644)
+}
+
+func compareTypeScriptSignatures(ctx context.Context, t *tree, baseline string) ([]string, error) {
+	return t.compareAtOnce(baseline, []string{typeScriptSignaturesFile}, func(baselines []string) ([]byte, error) {
+		return typeScriptSignatures(ctx, t, "check", baselines...)
+	})
+}
+
+// typeScriptSignatures runs the program in typescript/compat on the tree. make build-ts compiles it.
+func typeScriptSignatures(ctx context.Context, t *tree, command string, baselines ...string) ([]byte, error) {
+	program := filepath.Join(t.repo, "typescript/dist/compat/main.js")
+	if _, err := os.Stat(program); err != nil {
+		return nil, fmt.Errorf("run make build-ts first: %w", err)
+	}
+	return output(ctx, "", "node", append([]string{program, command, filepath.Join(t.dir, "typescript")}, baselines...)...)
+}
+
 // listTypeScript lists the names that each entry point of the TypeScript package exports. It reads the source, so it does not
 // need Node.js.
 func listTypeScript(_ context.Context, t *tree) ([]string, error) {

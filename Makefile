@@ -4,7 +4,7 @@ GO      ?= go
 # Collecting garbage less often saves the compiler and the linters about a seventh of their time.
 FAST_GO  = GOGC=400 $(GO)
 TOOL     = $(FAST_GO) tool -modfile=tools.mod
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+VERSION ?= $(shell packaging/version)
 LDFLAGS  = -X github.com/carillon-scheduler/carillon/node.Version=$(VERSION)
 
 # Without -trimpath, the build cache is of use only to a checkout at the same path.
@@ -21,19 +21,28 @@ WITH_CGO = CGO_ENABLED=1
 RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race
 
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
-# Pure packages start no goroutines, so the race detector would only slow their tests down.
+# The tests of these packages only compute, and have no timeouts in real time.
 PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
-RACE = $(filter-out $(PURE),$(filter ./schedule ./store ./node ./node/% ./rpc ./rpc/% ./client ./client/durable ./client/internal/% ./command ./relay ./notify ./internal/%,$(PACKAGES)))
+# $(call concurrent,DIRS) lists the packages under DIRS whose code or tests start goroutines, directly or by starting a server.
+# The race detector would only slow the other packages down.
+STARTS_GOROUTINES = ^[[:space:]]*go [[:alpha:](]|\.Go\(|AfterFunc\(|httptest\.New[[:alpha:]]*Server|synctest\.|node\.(Start|Run)\(|clienttest\.
+concurrent = $(filter-out $(PURE),$(filter $(PACKAGES),$(patsubst %/,./%,$(sort $(dir \
+  $(shell grep -rlE --include='*.go' '$(STARTS_GOROUTINES)' $(1)))))))
 # These packages have tests of memory use that need cgo, and that a race build leaves out.
 ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
 
 # These packages take longest, so they start first and the others run beside them.
 FIRST = ./integration ./integration/sim
 
-# The last release, which the working tree must stay compatible with (docs/reference/compatibility.md), and a copy of its source.
-# The dot hides the copy from the tests that walk the source tree.
-RELEASE        = 84efe05
-RELEASE_SOURCE = bin/.release-$(RELEASE)
+# RELEASE is a version from the table in docs/reference/compatibility.md, or any commit. The default is the last release.
+RELEASES       := $(shell sed -nE 's/^\| ([0-9.]+) \| `([0-9a-f]+)` \|.*/\1:\2/p' docs/reference/compatibility.md 2>/dev/null)
+RELEASE         = $(firstword $(subst :, ,$(lastword $(RELEASES))))
+RELEASE_ROW    := $(subst :, ,$(filter $(RELEASE):% %:$(RELEASE),$(RELEASES)))
+RELEASE_NAME   := $(or $(firstword $(RELEASE_ROW)),$(RELEASE))
+RELEASE_COMMIT := $(or $(lastword $(RELEASE_ROW)),$(shell git rev-parse --verify --quiet --short '$(RELEASE)^{commit}' 2>/dev/null),unknown)
+# A copy of its source. The dot hides the copy from the tests that walk the source tree.
+RELEASE_SOURCE  = bin/.release-$(RELEASE_COMMIT)
+RELEASE_BINARY  = $(RELEASE_SOURCE)/carillon
 
 .DEFAULT_GOAL := help
 .PHONY: help setup build build-cgo release check-install demo cluster secure-cluster test-binary test-short test check-release test-databases test-s3 test-nginx test-alerts test-deploy test-kubernetes test-race integration sim drills drill-production drill-disks drill-partitions drill-applications drill-orders cases fuzz bench scale soak lint lint-python test-python test-python-versions test-sdks fmt gen check-gen check-compat compat-baselines compat-data upgrade-test build-ts test-ts test-console clean
@@ -74,10 +83,16 @@ test-binary:
 test-short: ## Run the fast tests
 	$(GO) test -vet=off -short -p 4 $(TEST_FLAGS) ./...
 
-# CI sets RACE_FLAG=-race, which needs a C compiler.
 test: test-binary ## Run all Go tests (needs bash, curl and jq)
-	$(GO_TEST) -p 2 $(FIRST) $(if $(RACE_FLAG),$(filter-out $(RACE),$(PACKAGES)),./...)
-	$(if $(RACE_FLAG),$(MAKE) test-race)
+	$(GO_TEST) -p 2 $(FIRST) ./...
+
+.PHONY: cover
+COVER_PACKAGES ?= ./...
+cover: test-binary ## Write bin/coverage.html with the lines that the tests of COVER_PACKAGES (./...) run in their own processes
+	$(GO_TEST) -p 2 -coverpkg="$$($(GO) list $(COVER_PACKAGES) | grep -vE '/(proto/carillon|integration)(/|$$)' | paste -sd, -)" \
+	  -coverprofile=bin/coverage.out $(COVER_PACKAGES)
+	$(GO) tool cover -html=bin/coverage.out -o bin/coverage.html
+	@$(GO) tool cover -func=bin/coverage.out | tail -n 1
 
 # The drills mostly wait, so the pure packages run beside them. sim runs alone, because its number of seeds depends on its speed.
 check-release: sim ## Run the long tests: fresh seeds, drills, full-size cases and the rolling upgrade (needs the git history)
@@ -101,24 +116,25 @@ test-s3: test-binary ## Test backups against a local MinIO server (needs minio)
 test-nginx: test-binary ## Test the CLI and the Go client through nginx (needs Linux and nginx)
 	$(GO_TEST) -tags nginx ./integration/nginx
 
-test-alerts: ## Check and test the Prometheus alert rules (needs promtool)
-	promtool check rules deploy/prometheus/alerts.yml
-	promtool check config deploy/prometheus/prometheus.yml
+test-alerts: ## Test the Prometheus alert rules (needs promtool)
 	promtool test rules deploy/prometheus/*_test.yml
 
-test-deploy: test-binary ## Lint the Helm chart, and start nodes as it and the Compose file would (needs Linux and helm)
-	helm lint --strict deploy/helm/carillon
+test-deploy: test-binary ## Start nodes as the Helm chart and the Compose file would (needs Linux and helm)
 	$(GO_TEST) -tags deploy ./integration/deploy
 
-test-kubernetes: test-binary $(RELEASE_SOURCE) ## Try the Helm chart against a Kubernetes control plane (see docs/operations/deploying.md)
-	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
+test-kubernetes: test-binary $(RELEASE_BINARY) ## Try the Helm chart against a Kubernetes control plane (see docs/operations/deploying.md)
 	CARILLON_RELEASE_SOURCE='$(abspath $(RELEASE_SOURCE))' $(GO_TEST) -tags deploy,kubernetes -v -run '^TestKubernetes$$' ./integration/deploy
 
-test-race: test-binary ## Run the tests of concurrent packages under the race detector (needs a C compiler)
-	$(RACE_TEST) -p 3 $(RACE)
+.PHONY: test-race-libraries test-race-commands
+test-race: test-race-libraries test-race-commands ## Run the tests of concurrent packages under the race detector (needs a C compiler)
+
+test-race-libraries: test-binary
+	$(RACE_TEST) -p 3 $(call concurrent,client command internal node notify relay rpc schedule store)
 	$(RACE_TEST) -run Concurrent ./cron
-	$(GO_TEST) ./node/dispatch
 	$(WITH_CGO) $(GO_TEST) -short $(ALSO_WITHOUT_RACE)
+
+test-race-commands: test-binary
+	$(RACE_TEST) -p 3 $(call concurrent,cli/internal)
 
 integration: test-binary ## Run the integration tests, the simulation and the compatibility tests
 	$(GO_TEST) ./integration/...
@@ -172,12 +188,22 @@ fuzz: ## Run each fuzz test for FUZZTIME (30s)
 bench: build ## Run the one-node benchmarks and print their figures (about an hour)
 	./carillon bench all
 
-.PHONY: bench-peers check-peers
+.PHONY: bench-compare
+bench-compare: build $(RELEASE_BINARY) ## Compare the checkout's speed with that of RELEASE, by default the last (15 minutes; COMPARE_FLAGS=-h lists the options)
+	$(GO) build -o bin/compare ./bench/compare
+	bin/compare -release $(RELEASE_BINARY) -release-name '$(RELEASE_NAME)' -checkout ./carillon $(COMPARE_FLAGS)
+
+.PHONY: bench-peers check-peers lint-peers test-peers
 bench-peers: build ## Compare Carillon with River and NATS (needs Linux, initdb and postgres; PEERS_FLAGS=-h lists the options)
 	cd bench/peers && $(GO) run . -binary ../../carillon $(PEERS_FLAGS)
 
-check-peers: ## Lint and test that comparison, which is a module of its own
-	staticcheck=$$($(TOOL) -n staticcheck) && cd bench/peers && $(FAST_GO) vet . && "$$staticcheck" . && $(GO_TEST) .
+check-peers: lint-peers test-peers ## Lint and test that comparison, which is a module of its own
+
+lint-peers:
+	staticcheck=$$($(TOOL) -n staticcheck) && cd bench/peers && $(FAST_GO) vet . && "$$staticcheck" .
+
+test-peers:
+	cd bench/peers && $(GO_TEST) .
 
 SCALE_DIR ?= carillon-scale
 scale: build ## Grow one node to 1, 10 and 100 million jobs and measure each size (45 GB in SCALE_DIR; run it again to resume)
@@ -206,6 +232,25 @@ lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdk
 	ruff format --no-cache --diff examples/django examples/fastapi
 	cd python && mypy --cache-dir /dev/null
 
+.PHONY: lint-js lint-deploy lint-ci vulncheck
+lint-js: build-example-node integration/console/node_modules ## Type-check and lint the TypeScript SDK, the Node example and the console's script
+	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js bench/sdk
+	cd typescript && npm run --silent lint
+	cd examples/node && npm run --silent lint
+	cd integration/console && npm run --silent lint
+
+lint-deploy: ## Check the Helm chart and the Prometheus files (needs helm and promtool)
+	helm lint --strict deploy/helm/carillon
+	promtool check rules deploy/prometheus/alerts.yml
+	promtool check config deploy/prometheus/prometheus.yml
+
+lint-ci: ## Check the scripts in .ci and the hosted workflows (needs shellcheck and actionlint)
+	shellcheck $$(find .ci -maxdepth 1 -type f)
+	actionlint .github/workflows/*.yml
+
+vulncheck: ## Look for known vulnerabilities in the Go code that the binary and the SDK call (needs the network)
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNCHECK_FLAGS) ./...
+
 fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
 	$(TOOL) buf format -w --path proto/carillon
@@ -218,50 +263,63 @@ gen: ## Generate Go code and the OpenAPI document from the proto files
 check-gen: gen ## Check that the generated code is up to date
 	@git diff --exit-code -- proto internal/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
-check-compat: test-binary ## Check that the public interfaces are compatible with every release, and test the checks
+check-compat: test-binary build-ts ## Check that the public interfaces are compatible with every release, and test the checks
 	CARILLON_TEST_BINARY='$(TEST_BINARY)' $(GO) run ./integration/compat check
 	$(GO_TEST) -tags compat -run '^TestTools' ./integration/compat
 
-compat-baselines: $(RELEASE_SOURCE) ## Record the baselines for check-compat from the last release (needs the git history)
-	$(GO) run ./integration/compat record $(RELEASE) $(RELEASE_SOURCE)
+compat-baselines: $(RELEASE_SOURCE) build-ts ## Record the baselines for check-compat from the last release (needs the git history)
+	$(GO) run ./integration/compat record $(RELEASE_COMMIT) $(RELEASE_SOURCE)
 
 compat-data: $(RELEASE_SOURCE) ## Record the data, backups, archive and tables of the last release (needs the git history, PostgreSQL and MySQL)
-	$(GO) run ./integration/compat record-data $(RELEASE) $(RELEASE_SOURCE)
+	$(GO) run ./integration/compat record-data $(RELEASE_COMMIT) $(RELEASE_SOURCE)
 	cp client/sqljobs/released_test.go $(RELEASE_SOURCE)/client/sqljobs
 	cd $(RELEASE_SOURCE) && for tags in '' databases; do \
-	  $(GO_TEST) -tags "$$tags" -run '^TestReleasedTables' ./client/sqljobs -record-tables '$(CURDIR)/integration/compat/testdata/$(RELEASE)' || exit 1; \
+	  $(GO_TEST) -tags "$$tags" -run '^TestReleasedTables' ./client/sqljobs -record-tables '$(CURDIR)/integration/compat/testdata/$(RELEASE_COMMIT)' || exit 1; \
 	done
 
-upgrade-test: test-binary $(RELEASE_SOURCE) ## Test a rolling upgrade from the last release under load (needs the git history)
-	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
-	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_SOURCE))/carillon' \
+upgrade-test: test-binary $(RELEASE_BINARY) ## Test a rolling upgrade from the last release under load (needs the git history)
+	CARILLON_RELEASED_BINARY='$(abspath $(RELEASE_BINARY))' \
 	  $(GO_TEST) -tags upgrade -v -run TestRollingUpgradeFromTheRelease ./integration
 
 $(RELEASE_SOURCE):
-	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the release $(RELEASE): run git fetch --unshallow'; exit 1; }
+	@git cat-file -e '$(RELEASE_COMMIT)^{commit}' 2>/dev/null || { \
+	  echo 'this clone has no release or commit $(RELEASE); the releases are $(RELEASES), and a shallow clone needs git fetch --unshallow'; exit 1; }
 	rm -rf $@.tmp && mkdir -p $@.tmp
-	git archive $(RELEASE) | tar -x -C $@.tmp
+	git archive $(RELEASE_COMMIT) | tar -x -C $@.tmp
 	mv $@.tmp $@
 
-typescript/node_modules: typescript/package.json typescript/package-lock.json
-	cd typescript && npm ci --ignore-scripts
-	@touch $@
+# This is built every time, so that it has the same compiler and flags as the checkout.
+.PHONY: $(RELEASE_BINARY)
+$(RELEASE_BINARY): $(RELEASE_SOURCE)
+	cd $(RELEASE_SOURCE) && $(GO) build -buildvcs=false -o carillon .
 
-build-ts: typescript/node_modules ## Generate and build the TypeScript client (needs Node.js 20.3 and npm)
+NODE_MODULES = typescript/node_modules examples/node/node_modules integration/console/node_modules
+.PHONY: $(NODE_MODULES)
+$(NODE_MODULES):
+	@.ci/node-modules $(@D)
+
+# The directories are listed too, so that deleting a file rebuilds the package.
+TS_SOURCES = $(wildcard typescript/*.json typescript/*.yaml proto/carillon/v1/*.proto) \
+  $(shell find typescript/src typescript/test typescript/examples typescript/scripts -path typescript/src/gen -prune -o -print 2>/dev/null)
+
+build-ts: typescript/dist/.built ## Generate and build the TypeScript client (needs Node.js 20.3 and npm)
+
+typescript/dist/.built: $(TS_SOURCES) | typescript/node_modules
 	rm -rf typescript/dist
 	cd typescript && npm run --silent generate && npm run --silent build
+	@touch $@
 
-test-ts: build build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
-	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js bench/sdk
-	cd typescript && npm run --silent test
+test-ts: test-binary build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
+	cd typescript && CARILLON_BINARY='$(TEST_BINARY)' npm run --silent test
 
-examples/node/node_modules: examples/node/package.json examples/node/package-lock.json | build-ts
-	cd examples/node && npm ci --ignore-scripts
-	touch $@
+examples/node/node_modules: | build-ts
 
 .PHONY: build-example-node
-build-example-node: build-ts examples/node/node_modules ## Type-check, build and lint the Node example
-	cd examples/node && npm run --silent build && npm run --silent lint
+build-example-node: examples/node/dist/.built ## Type-check and build the Node example
+
+examples/node/dist/.built: typescript/dist/.built $(wildcard examples/node/*.ts examples/node/*.json) | examples/node/node_modules
+	cd examples/node && npm run --silent build
+	@touch $@
 
 test-python: test-binary ## Test the Python SDK against a real server, PostgreSQL and MySQL (see python/README.md)
 	cd python && CARILLON_BINARY='$(TEST_BINARY)' python3 -m pytest -q
@@ -275,12 +333,8 @@ test-python-versions: test-binary ## Test Python's arguments on the oldest and n
 test-sdks: test-binary build-ts ## Run the same worker scenarios against the Go, TypeScript and Python SDKs (needs Linux, Node.js and httpx)
 	$(GO_TEST) -tags sdks -parallel 8 ./integration/sdk
 
-integration/console/node_modules: integration/console/package.json integration/console/package-lock.json
-	cd integration/console && npm ci
-	@touch $@
-
-test-console: build integration/console/node_modules ## Lint the console's script and drive the console in a browser (needs Node.js, Chromium and nginx)
-	cd integration/console && npm run --silent lint && npm run --silent test
+test-console: test-binary integration/console/node_modules ## Drive the console in a browser (needs Node.js, Chromium and nginx)
+	cd integration/console && CARILLON='$(TEST_BINARY)' npm run --silent test
 
 clean: ## Remove all build output
 	rm -rf carillon bin dist typescript/LICENSE typescript/*.tgz typescript/dist typescript/src/gen typescript/node_modules integration/console/node_modules integration/console/results examples/node/node_modules examples/node/dist

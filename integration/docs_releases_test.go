@@ -9,10 +9,7 @@ import (
 	"testing"
 )
 
-var (
-	earlierRelease = regexp.MustCompile(`(?i)\b(first|second|last|previous|earlier|older)\s+releases?\b|\bolder\s+(version|node)s?\b`)
-	releaseHeading = regexp.MustCompile(`(?m)^## \w+ release$`)
-)
+var earlierRelease = regexp.MustCompile(`(?i)\b(first|second|last|previous|earlier|older)\s+releases?\b|\bolder\s+(version|node)s?\b`)
 
 func TestOnlyTheUpgradePagesMentionEarlierReleases(t *testing.T) {
 	t.Parallel()
@@ -32,7 +29,7 @@ func TestOnlyTheUpgradePagesMentionEarlierReleases(t *testing.T) {
 		}
 	}
 	check("README.md", readDoc(t, "../README.md"))
-	check("CHANGELOG.md", releaseHeading.ReplaceAllString(readDoc(t, "../CHANGELOG.md"), ""))
+	check("CHANGELOG.md", readDoc(t, "../CHANGELOG.md"))
 	err = fs.WalkDir(os.DirFS(".."), "docs", func(page string, _ fs.DirEntry, err error) error {
 		if path.Ext(page) == ".md" && page != "docs/operations/upgrading.md" && page != "docs/reference/compatibility.md" {
 			check(page, readDoc(t, "../"+page))

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// The files of a fixture. All archives hold the same state. The first release had neither encryption nor backups, and the
-// second had no continuous archive.
+// The files of a fixture. All archives hold the same state. Version 0.1.0 had neither encryption nor backups, and
+// 0.2.0 had no continuous archive.
 const (
 	// killedArchive is the data directory after kill -9. Its newest state is only in the write-ahead logs.
 	killedArchive = "data-killed.zip"

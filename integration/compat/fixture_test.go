@@ -38,7 +38,7 @@ func forEachRelease(t *testing.T, fromLevel int, test func(*testing.T, *fixture)
 		must(t, err)
 		text, err := os.ReadFile(f.path(reportFile))
 		must(t, err)
-		f.Level = 1 // The first release's report has no level.
+		f.Level = 1 // The report of 0.1.0 has no level.
 		must(t, json.Unmarshal(text, &f.report))
 		if f.Level >= fromLevel {
 			t.Run(filepath.Base(dir), func(t *testing.T) {

@@ -55,7 +55,7 @@ func DecodeCopy(encoded []byte) (*Copy, error) {
 	return c, nil
 }
 
-// requiredGauges is the number of gauges in the first release with splits. Later ones are stored only when they are in use, so that a
+// requiredGauges is the number of gauges in version 0.3.0, which added splits. Later ones are stored only when they are in use, so that a
 // copy survives an upgrade and its rollback.
 const requiredGauges = 11
 

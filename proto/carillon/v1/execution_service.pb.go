@@ -1229,7 +1229,7 @@ type RequeueDeadLettersRequest struct {
 	PayloadText *string `protobuf:"bytes,8,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
 	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
-	// Selects the dead letters of one group. It fails with failed_precondition during a rolling upgrade from the first release.
+	// Selects the dead letters of one group. It fails with failed_precondition during a rolling upgrade from version 0.1.0.
 	Group *DeadLetterGroupFilter `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
 	// Gives each execution the current queue, payload, steps and other settings of its job, before the changes above. A workflow
 	// run keeps the results of the steps and items that succeeded, and is refused if the definition contradicts them. The

@@ -2553,9 +2553,9 @@ type NodeStatusResponse struct {
 	Peers []*PeerStatus `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
 	// Set if tell_loads was requested.
 	Loads *Loads `protobuf:"bytes,5,opt,name=loads,proto3" json:"loads,omitempty"`
-	// Set if list_workers was requested. A node of the first release never sets it.
+	// Set if list_workers was requested. A node of version 0.1.0 never sets it.
 	Workers *Workers `protobuf:"bytes,6,opt,name=workers,proto3" json:"workers,omitempty"`
-	// Set if throughput was requested. A node of the first release never sets it.
+	// Set if throughput was requested. A node of version 0.1.0 never sets it.
 	Throughput    *Throughput        `protobuf:"bytes,10,opt,name=throughput,proto3" json:"throughput,omitempty"`
 	Connectors    []*ConnectorStatus `protobuf:"bytes,11,rep,name=connectors,proto3" json:"connectors,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4067,7 +4067,7 @@ type VerificationResponse struct {
 	ViolationCount uint64       `protobuf:"varint,7,opt,name=violation_count,json=violationCount,proto3" json:"violation_count,omitempty"`
 	Violations     []*Violation `protobuf:"bytes,8,rep,name=violations,proto3" json:"violations,omitempty"`
 	// While the check is pending, a counter of the rows that the node has read for this and other checks. It shows that
-	// waiting is worthwhile. The first release leaves it at 0.
+	// waiting is worthwhile. Version 0.1.0 leaves it at 0.
 	Progress      uint64 `protobuf:"varint,9,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -257,7 +257,8 @@ def test_an_async_function_can_time_out_exit_and_be_interrupted(app, work):
         with contextlib.suppress(BaseException):
             await job.run_async("next", ran.append, "next")
 
-    worker, job = work(app), interrupted.enqueue()
+    # A worker with a free slot repeats its waiting claim when it stops, and could then lease and release the job a second time.
+    worker, job = work(app, concurrency=1), interrupted.enqueue()
     assert started.wait(HANG)
     worker.stop()
     eventually(lambda: outcomes_of(app.client, job) == ["released"])

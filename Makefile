@@ -32,7 +32,7 @@ concurrent = $(filter-out $(PURE),$(filter $(PACKAGES),$(patsubst %/,./%,$(sort 
 ALSO_WITHOUT_RACE = ./store ./node/internal/backupcheck
 
 # These packages take longest, so they start first and the others run beside them.
-FIRST = ./integration ./integration/sim
+FIRST = ./integration ./cli ./integration/sim
 
 # RELEASE is a version from the table in docs/reference/compatibility.md, or any commit. The default is the last release.
 RELEASES       := $(shell sed -nE 's/^\| ([0-9.]+) \| `([0-9a-f]+)` \|.*/\1:\2/p' docs/reference/compatibility.md 2>/dev/null)
@@ -84,7 +84,7 @@ test-short: ## Run the fast tests
 	$(GO) test -vet=off -short -p 4 $(TEST_FLAGS) ./...
 
 test: test-binary ## Run all Go tests (needs bash, curl and jq)
-	$(GO_TEST) -p 2 $(FIRST) ./...
+	$(GO_TEST) -p 3 $(FIRST) ./...
 
 .PHONY: cover
 COVER_PACKAGES ?= ./...

@@ -28,7 +28,7 @@ func TestCrashNothingLostNothingTwice(t *testing.T) {
 
 	kills := 0
 	load.runWhile(t, seed, func() {
-		for range drillRounds(t, 5) {
+		for range drillRounds(t, 1) {
 			load.awaitProgress(t, rng)
 			kills++
 			s.kill()

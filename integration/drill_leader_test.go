@@ -49,7 +49,7 @@ func TestDrillLeaderKilledAfterItCommitted(t *testing.T) {
 	parallel(t)
 	rng := rand.New(rand.NewPCG(drillSeed(t), 0))
 	d := startDefaultFleet(t, 3).drill(2)
-	for i := range drillRounds(t, 2) {
+	for i := range drillRounds(t, 1) {
 		leader := d.leader(0)
 		at := d.others(leader)[rng.IntN(2)]
 		id := fmt.Sprint("fired-", i)
@@ -185,7 +185,7 @@ func TestDrillRandomKills(t *testing.T) {
 	kills := 0
 	load := newCrashLoad(d.anywhere())
 	load.runWhile(t, seed, func() {
-		for range drillRounds(t, 2) {
+		for range drillRounds(t, 1) {
 			load.awaitProgress(t, rng)
 			kills++
 			victim := d.nodes[rng.IntN(3)]

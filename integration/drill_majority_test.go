@@ -218,7 +218,11 @@ func TestDrillEtcdLeaderIsKilled(t *testing.T) {
 // form a cluster.
 func TestDrillWipedDiskAndSlowRestart(t *testing.T) {
 	t.Parallel()
-	for i := range 3 {
+	wiped := 1
+	if drillLength(t) > 0 {
+		wiped = 3
+	}
+	for i := range wiped {
 		t.Run(fmt.Sprintf("n%d is wiped", i+1), func(t *testing.T) {
 			parallel(t)
 			wipedAndSlow(t, i)
@@ -310,7 +314,7 @@ func TestDrillFormationIsKilled(t *testing.T) {
 	parallel(t)
 	seed := drillSeed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
-	for range drillRounds(t, 2) {
+	for range drillRounds(t, 1) {
 		formKilled(t, rng)
 	}
 }

@@ -23,8 +23,8 @@ import (
 
 // The drills break a cluster of real processes in one way each while jobs fall due all the time, and end with: nothing lost,
 // nothing accepted twice, nothing early, every shard whole. Each requires that firing resumes, and logs how long that took.
-// By default they run a few rounds with a fixed seed. CARILLON_DRILL=10m repeats the rounds for that long with a fresh seed, and
-// CARILLON_SEED sets the seed.
+// By default they run each case once, with a fixed seed. CARILLON_DRILL=10m repeats the rounds for that long with a fresh
+// seed, and CARILLON_SEED sets the seed.
 
 // drillLength returns the value of CARILLON_DRILL, or 0.
 func drillLength(t *testing.T) time.Duration {

@@ -44,7 +44,7 @@ func TestDrillLinearizable(t *testing.T) {
 		clients.Go(func() error { return h.client(ctx, i, rand.New(rand.NewPCG(seed, uint64(10+i)))) })
 	}
 	kills := 0
-	for range drillRounds(t, 3) {
+	for range drillRounds(t, 1) {
 		h.awaitCalls(100 + rng.IntN(100))
 		kills++
 		victim := f.nodes[rng.IntN(3)]

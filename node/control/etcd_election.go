@@ -40,8 +40,17 @@ func (o *election) take(guard int64) *Term {
 			o.term.end()
 		}
 		o.term = newTerm(guard)
+		o.recheck() // The key may already be gone, and keepTerm may have seen that before there was a term to end.
 	}
 	return o.term
+}
+
+// recheck makes keepTerm read the election key.
+func (o *election) recheck() {
+	select {
+	case o.wake <- struct{}{}:
+	default:
+	}
 }
 
 // leave ends a term.
@@ -147,15 +156,13 @@ func (p *Etcd) Resign(ctx context.Context, term *Term) error {
 }
 
 func (p *Etcd) watchElection(ctx context.Context) error {
-	wake := func() {
-		select {
-		case p.election.wake <- struct{}{}:
-		default:
-		}
+	f := follower{
+		p: p, prefix: keyTerm,
+		put:    func(*mvccpb.KeyValue) error { p.election.recheck(); return nil },
+		gone:   func(string) error { p.election.recheck(); return nil },
+		listed: p.election.recheck,
 	}
-	return p.follow(ctx, keyTerm,
-		func(*mvccpb.KeyValue) error { wake(); return nil },
-		func(string) error { wake(); return nil })
+	return f.run(ctx)
 }
 
 // keepTerm reads the election key after every change. It cannot rely on the watch event, which may be older than a

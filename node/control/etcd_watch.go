@@ -25,13 +25,18 @@ const (
 // and compares them with what it has reported, so that no change is missed. An error from put or gone concerns a
 // single record and is only logged.
 func (p *Etcd) follow(ctx context.Context, prefix string, put func(*mvccpb.KeyValue) error, gone func(string) error) error {
-	f := follower{p: p, prefix: prefix, put: put, gone: gone, reported: map[string]int64{}}
+	f := follower{p: p, prefix: prefix, put: put, gone: gone, listed: func() {}}
+	return f.run(ctx)
+}
+
+func (f *follower) run(ctx context.Context) error {
+	f.reported = map[string]int64{}
 	for {
 		err := f.once(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		p.log.Debug("restarting control plane watch", "prefix", prefix, "error", err)
+		f.p.log.Debug("restarting control plane watch", "prefix", f.prefix, "error", err)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -45,6 +50,8 @@ type follower struct {
 	prefix string
 	put    func(*mvccpb.KeyValue) error
 	gone   func(string) error
+	// listed is called after each listing. A key that was created and deleted while no watch ran is not reported otherwise.
+	listed func()
 	// reported holds the last reported revision of each existing key.
 	reported map[string]int64
 }
@@ -58,6 +65,7 @@ func (f *follower) once(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f.listed()
 	// Without WithRequireLeader, a watch on a partitioned remote member would stay open and deliver nothing.
 	changes := client.Watch(clientv3.WithRequireLeader(ctx), f.prefix,
 		clientv3.WithPrefix(), clientv3.WithRev(revision+1), clientv3.WithProgressNotify())

@@ -290,7 +290,11 @@ func TestClaimsThatFillEveryRoundDoNotDelayTimers(t *testing.T) {
 		var workers sync.WaitGroup
 		defer workers.Wait()
 		for range 8 {
-			workers.Go(func() { w.take(1, 1000, 0) })
+			workers.Go(func() {
+				// The claim for the new job must be waiting already. Otherwise its place in the queue of claims would decide the lateness.
+				time.Sleep(time.Millisecond)
+				w.take(1, 1000, 0)
+			})
 		}
 		if by := w.latenessOf("new", 1, "other"); by > 3*slowTurn {
 			t.Errorf("late by %v", by)

@@ -4,12 +4,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -54,7 +52,7 @@ func newAPIOver(e endpoint, transport *http.Transport) *api {
 	base := e.bases[0]
 	httpClient := e.newCaller(newRotation(transport, e.bases))
 	options := []connect.ClientOption{
-		connect.WithCodec(vtCodec{}),
+		connect.WithCodec(codec.Proto{}),
 		// Payloads are random and travel over loopback, so compression would only measure gzip.
 		connect.WithAcceptCompression("gzip", nil, nil),
 		connect.WithReadMaxBytes(64 << 20),
@@ -119,22 +117,3 @@ func parseTargets(text, scheme string) ([]string, error) {
 
 // close drops the connection.
 func (a *api) close() { a.transport.CloseIdleConnections() }
-
-// vtCodec encodes messages with generated code instead of reflection, so that the benchmark takes little CPU from the server.
-// The wire format is ordinary protobuf.
-type vtCodec struct{ codec.Proto }
-
-type unsafeMessage interface {
-	proto.Message
-	UnmarshalVTUnsafe(src []byte) error
-}
-
-// Unmarshal copies src once, because the caller returns it to a pool. All string and bytes fields refer to the copy.
-func (c vtCodec) Unmarshal(src []byte, msg any) error {
-	m, ok := msg.(unsafeMessage)
-	if !ok {
-		return c.Proto.Unmarshal(src, msg)
-	}
-	proto.Reset(m)
-	return m.UnmarshalVTUnsafe(slices.Clone(src))
-}

@@ -144,7 +144,7 @@ func (w *witness) Do(req *http.Request) (*http.Response, error) {
 		return nil, fmt.Errorf("read completion response: %w", err)
 	}
 	var answer carillonv1.CompleteResponse // an ExchangeResponse has its results in the same field
-	if err := answer.UnmarshalVTUnsafe(body); err != nil {
+	if err := answer.UnmarshalVT(body); err != nil {
 		return nil, fmt.Errorf("decode completion response: %w", err)
 	}
 	w.answered(&answer)

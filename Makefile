@@ -189,7 +189,7 @@ bench: build ## Run the one-node benchmarks and print their figures (about an ho
 	./carillon bench all
 
 .PHONY: bench-compare
-bench-compare: build $(RELEASE_BINARY) ## Compare the checkout's speed with that of RELEASE, by default the last (15 minutes; COMPARE_FLAGS=-h lists the options)
+bench-compare: $(RELEASE_BINARY) build ## Compare the checkout's speed with that of RELEASE, by default the last (15 minutes; see docs/performance.md)
 	$(GO) build -o bin/compare ./bench/compare
 	bin/compare -release $(RELEASE_BINARY) -release-name '$(RELEASE_NAME)' -checkout ./carillon $(COMPARE_FLAGS)
 
@@ -299,8 +299,8 @@ $(NODE_MODULES):
 	@.ci/node-modules $(@D)
 
 # The directories are listed too, so that deleting a file rebuilds the package.
-TS_SOURCES = $(wildcard typescript/*.json typescript/*.yaml proto/carillon/v1/*.proto) \
-  $(shell find typescript/src typescript/test typescript/examples typescript/scripts -path typescript/src/gen -prune -o -print 2>/dev/null)
+TS_SOURCES = $(wildcard proto/carillon/v1/*.proto) \
+  $(shell find typescript/* \( -name node_modules -o -name dist -o -name gen \) -prune -o -print 2>/dev/null)
 
 build-ts: typescript/dist/.built ## Generate and build the TypeScript client (needs Node.js 20.3 and npm)
 

@@ -165,3 +165,12 @@ test("exported objects use no name that their declarations do not publish", () =
     assert.deepEqual(names.filter((name) => !["constructor", "stack"].includes(name) && !isPublished(name)), [], type);
   }
 });
+
+test("no member of an execution, a worker or a client is a getter without a setter, which a program could not overwrite", () => {
+  const readOnly = [Execution, Worker, Carillon].flatMap(({ name, prototype }) =>
+    Object.entries(Object.getOwnPropertyDescriptors(prototype))
+      .filter(([, descriptor]) => "get" in descriptor && descriptor.set === undefined)
+      .map(([member]) => `${name}.${member}`),
+  );
+  assert.deepEqual(readOnly, []);
+});

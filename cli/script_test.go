@@ -27,6 +27,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -222,7 +223,7 @@ func TestHelp(t *testing.T) {
 		var walk func(path []string, commands []*cli.Command)
 		walk = func(path []string, commands []*cli.Command) {
 			help := session(t.Context(), nil, append(path[:len(path):len(path)], "--help"), nil)
-			fmt.Fprintf(&all, "%s\n", strings.TrimSpace(help)+"\n")
+			fmt.Fprintf(&all, "%s\n", strings.Replace(strings.TrimSpace(help), "("+node.Version+")", "(VERSION)", 1)+"\n")
 			for _, c := range commands {
 				// The bench's is the bench's own.
 				if c.Name != "bench" {

@@ -258,7 +258,7 @@ func TestACancelledWatchEndsEvenIfTheClientIsStuck(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	server.Client().Watcher = stuckWatcher{server.Client().Watcher, cancel}
-	f := &follower{p: openEtcd(t, server), prefix: keyLeaders}
+	f := &follower{p: openEtcd(t, server), prefix: keyLeaders, listed: func() {}}
 	wantError(t, f.once(ctx), context.Canceled)
 }
 

@@ -32,8 +32,11 @@ func planRestore(t *testing.T) plannedRestore {
 	old.must("cluster", "split", "1")
 	old.createLater("unread-", 20)
 	old.createMany(12, func(int) *carillonv1.JobSpec { return &carillonv1.JobSpec{Queue: "work", Schedule: in(0)} })
-	await(t, "the jobs are ready", func() bool { return old.backlog().GetReady() == 12 })
-	p.unread = old.unreadEventIDs("billing")
+	// A busy node counts due jobs as ready before it has stored them as such, so the backlog does not show when the events are complete.
+	await(t, "32 jobs are created, and 12 of them are ready", func() bool {
+		p.unread = old.unreadEventIDs("billing")
+		return len(p.unread) == 32+12
+	})
 	old.awaitRecoveryPoint(time.Now())
 	full := old.backUp()
 	old.kill()

@@ -60,7 +60,7 @@ func ReadyPriorityPrefix(queue string, priority uint32) []byte {
 }
 
 // ReadyStreamPrefix starts the keys of one stream: a queue's ready executions of one priority, tenant and fairness key,
-// which sort by nominal time.
+// which sort by due time: the nominal time plus the jitter. Below level 5 they sort by nominal time.
 func ReadyStreamPrefix(queue string, priority uint32, tenant, fairness string) []byte {
 	return keys.ReadyStreamPrefix(queue, priority, tenant, fairness)
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -240,7 +241,7 @@ func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) Result {
 	if c.Level > m.tx.Meta.Level {
 		m.tx.Effects.SettingsChanged = true
 	}
-	m.tx.Meta.Level = max(m.tx.Meta.Level, c.Level)
+	rows.RaiseLevel(m.tx.Meta, c.Level)
 	m.tx.IndexOlderJobs(0) // the index of a shard without jobs is complete at once
 	return Result{}
 }

@@ -47,14 +47,14 @@ type TimerChange = rows.TimerChange
 // TimerWork predicts the execution that a timer starts.
 type TimerWork = rows.TimerWork
 
-// ReadTimerWork returns the work of a timer row. For a recurring job it reads one more row.
+// ReadTimerWork returns the work of a timer row. For a recurring job whose timer was written below level 5, it reads one more row.
 func ReadTimerWork(r Reader, key, value []byte) (TimerWork, error) {
 	return rows.ReadTimerWork(r, key, value)
 }
 
 // NewJobWork returns the work of a one-shot job that is about to be created for atMS. Its ready key lacks the incarnation.
 func NewJobWork(c *storagev1.CreateJob, atMS int64) TimerWork {
-	return rows.ScheduledWork(Identity{Tenant: c.Tenant, JobID: c.JobId, NominalMS: atMS}, c.Template)
+	return rows.ScheduledWork(Identity{Tenant: c.Tenant, JobID: c.JobId, NominalMS: atMS}, 0, c.Template)
 }
 
 // TimerFlow describes where the execution of a job's timer will wait if it becomes ready.

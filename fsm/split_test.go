@@ -138,7 +138,7 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 	parent := &storagev1.Meta{
 		Split: firstSplit(), Seal: &storagev1.Seal{Term: 9, AtMs: 9}, Released: &storagev1.Quarantine{UntilMs: 5, Executions: 5},
 		LeaderStore: "s", ZoneVersion: "a", ZoneTarget: "b", SkippedBy: []uint64{1}, Deferral: &storagev1.Deferral{ClockMs: 7},
-		RecurringIndexed: true, RecurringIndexCursor: JobKey("t", "a"),
+		RecurringIndexed: true, RecurringIndexCursor: JobKey("t", "a"), ReadyReorderCursor: []byte{KindReady},
 	}
 	fields := parent.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
@@ -163,7 +163,7 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 		wantHeir, wantOther := parent, parent
 		switch {
 		case isIn("level fencing incarnation history repairs clock_ms low_water_ms deferral zone_version zone_target purged_to_ms expired_to_ms"),
-			isIn("recurring_indexed recurring_index_cursor settings_floor settings_forgotten_ms"):
+			isIn("recurring_indexed recurring_index_cursor settings_floor settings_forgotten_ms ready_reorder_cursor"):
 		case isIn("leader_term leader_since_ms leader_store split seal cancelled_heir birth quarantine"):
 			wantHeir, wantOther = born, born
 		case isIn("skipped_by fork_fencing released"), strings.HasPrefix(name, "event_"), strings.HasSuffix(name, "_total"),

@@ -129,9 +129,11 @@ func TestTheClaimsOfAnEntryShareOneBoundOnWork(t *testing.T) {
 		sc.line(&strings.Builder{}, fmt.Sprintf("create id=%d every=1s anchor=1s", i))
 	}
 	sc.now += overdue * 1000
+	// Each claim also names a timer of the present, so all the overdue runs go before its last pick.
+	latest := keys.JobTimer(sc.now, TimerOneShot, "t", "gone")
 	var claims []*storagev1.Command
 	for picks := range slices.Chunk(timerKeys(sc.s, func(keys.Timer) bool { return true }), 8) {
-		claims = append(claims, claimOf(picks...))
+		claims = append(claims, claimOf(append(picks, latest)...))
 	}
 	for entries := uint64(1); entries <= 2; entries++ {
 		sc.apply(claims...)

@@ -36,8 +36,8 @@ type Sweeper struct {
 	Runs        *runs.Table
 }
 
-// Sweep removes up to limit rows whose retention has ended at the entry's stamp. It spends the rest of the limit on completing the
-// index of recurring jobs.
+// Sweep removes up to limit rows whose retention has ended at the entry's stamp. It spends the rest of the limit on the rows of earlier
+// levels: first on completing the index of recurring jobs, and then on ordering the ready rows by due time.
 func (sw *Sweeper) Sweep(c *storagev1.Housekeep) result.Result {
 	limit := bound.StepLimit(c.Limit)
 	removed, more := sw.Expiry.Sweep(limit, sw.expire)
@@ -46,7 +46,11 @@ func (sw *Sweeper) Sweep(c *storagev1.Housekeep) result.Result {
 		removed += n
 		more = more || moreHistory
 	}
-	more = sw.Tx.IndexOlderJobs(limit-removed) || more
+	if rows.IsIndexingRecurring(sw.Tx.Meta) {
+		more = sw.Tx.IndexOlderJobs(limit-removed) || len(sw.Tx.Meta.ReadyReorderCursor) > 0 || more
+	} else {
+		more = sw.Executions.ReorderReady(limit-removed) || more
+	}
 	removed += sw.Events.Trim(c)
 	return result.Result{Removed: removed, More: more}
 }
@@ -262,7 +266,7 @@ func (sw *Sweeper) noteRemoved(runs []*storagev1.Execution) {
 }
 
 func HousekeepDue(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {
-	if rows.IsIndexingRecurring(rows.ReadMeta(r)) {
+	if meta := rows.ReadMeta(r); rows.IsIndexingRecurring(meta) || len(meta.GetReadyReorderCursor()) > 0 {
 		return true
 	}
 	if key, _ := rows.First(r, []byte{keys.KindExpiry}, keys.AppendTime([]byte{keys.KindExpiry}, nowMS+1)); key != nil {

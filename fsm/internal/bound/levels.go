@@ -127,3 +127,14 @@ const ForgetSettingsLevel = 4
 // KeptStartDeadlineLevel is the level from which a restored dead letter keeps the start deadline in its template, and a requeue exempts
 // it from that deadline.
 const KeptStartDeadlineLevel = 4
+
+// DueOrderLevel is the level from which the ready rows of a stream sort by due time, jitter included, instead of by nominal time.
+const DueOrderLevel = 5
+
+// TimerWorkLevel is the level from which a recurring job's timer says which flow its execution joins, so that the leader need not read
+// the job.
+const TimerWorkLevel = 5
+
+// PickedRunsLevel is the level from which a claim that picks a late recurring job leaves its timer for the occurrences that were due after
+// all of the claim's picks, instead of making them ready.
+const PickedRunsLevel = 5

@@ -3,8 +3,10 @@ package check
 import (
 	"bytes"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -66,5 +68,6 @@ func (c *checker) phaseRow(key, _ []byte) {
 // isTimerValueOf reports whether value is right for j's recurring timer.
 func isTimerValueOf(j *storagev1.Job, value []byte) bool {
 	queue := j.Template.GetQueue()
-	return string(value) == queue || bytes.Equal(value, rows.RecurringTimer(queue, j.PhaseMs))
+	return string(value) == queue || bytes.Equal(value, rows.RecurringTimer(queue, j.PhaseMs)) ||
+		bytes.Equal(value, rows.RecurringTimerAt(bound.TimerWorkLevel, j, j.PhaseMs, series.TimerAt(j)))
 }

@@ -75,7 +75,7 @@ func (d deriver) jobTimer(tenant, jobID string, j *storagev1.Job) (key, value []
 	if stored, ok := d.r.Get(key); ok && isTimerValueOf(j, stored) {
 		return key, stored
 	}
-	return key, rows.RecurringTimer(j.Template.GetQueue(), j.PhaseMs)
+	return key, rows.RecurringTimerAt(d.meta.GetLevel(), j, j.PhaseMs, series.TimerAt(j))
 }
 
 // jobTimerFix writes a job's timer or parked row. An active job that has forgotten its

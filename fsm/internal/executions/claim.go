@@ -32,6 +32,9 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 		}
 		if m == nil {
 			m = &Matcher{pick: &pollDemand{Demand: &storagev1.Demand{ClaimId: c.ClaimId, Worker: c.Worker, LeaseMs: c.LeaseMs, Queues: c.Queues}}}
+			if s.Tx.Meta.Level >= bound.PickedRunsLevel {
+				m.pickedToMS = latestTimerMS(c.Picks)
+			}
 			s.Tx.ExpectTimerChanges(len(c.Picks) - i + 1) // and the timer of the leases
 		}
 		var isDue bool
@@ -43,6 +46,16 @@ func (s *Starter) Claim(c *storagev1.Claim, fire func(*txn.DueTimer, *Matcher)) 
 	}
 	s.Tx.PickedWork += s.Tx.Work
 	return res
+}
+
+// latestTimerMS returns the time of the latest timer among picks, or 0 if there is none.
+func latestTimerMS(picks [][]byte) (ms int64) {
+	for _, key := range picks {
+		if atMS, ok := keys.TimerTime(key); ok {
+			ms = max(ms, atMS)
+		}
+	}
+	return ms
 }
 
 // claimReady leases a ready execution, unless it is gone, paused or over a limit.

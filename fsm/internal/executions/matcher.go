@@ -16,6 +16,16 @@ type Matcher struct {
 	backlogged [][]byte
 	// pick replaces byQueue for a timer that a claim has picked.
 	pick *pollDemand
+	// pickedToMS is the time of the latest timer that the claim has picked. It is 0 below bound.PickedRunsLevel.
+	pickedToMS int64
+}
+
+// PickedToMS returns the time up to which a claim works off the due timers. It returns false if m, which may be nil, is not a claim's.
+func (m *Matcher) PickedToMS() (int64, bool) {
+	if m == nil {
+		return 0, false
+	}
+	return m.pickedToMS, m.pickedToMS != 0
 }
 
 type pollDemand struct {

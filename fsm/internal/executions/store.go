@@ -66,7 +66,8 @@ func (s *Store) DropWaiting(key []byte) {
 func (s *Store) putReady(e *storagev1.Execution) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
 	e.ReadyMs = s.Tx.Meta.ClockMs
-	key, value := keys.Ready(e), rows.MustEncode(e.MarshalVT())
+	key := s.assignReadyKey(e)
+	value := rows.MustEncode(e.MarshalVT())
 	s.Tx.Set(key, value)
 	s.Tx.Meta.Ready++
 	s.Events.Emit(storagev1.EventType_EVENT_TYPE_READY, e)
@@ -78,9 +79,16 @@ func (s *Store) putReady(e *storagev1.Execution) {
 	s.announceReady(e, key, value)
 }
 
+// assignReadyKey returns the key that e gets if it becomes ready at the shard's level, and records the key's form in e.
+func (s *Store) assignReadyKey(e *storagev1.Execution) []byte {
+	e.ReadyKeyHasOffset = s.Tx.Meta.Level >= bound.DueOrderLevel && keys.FitsReadyKey(e.OffsetMs)
+	return keys.Ready(e)
+}
+
 // moveReady rewrites the ready row at oldKey under e's current key.
 func (s *Store) moveReady(oldKey []byte, e *storagev1.Execution) {
-	key, value := keys.Ready(e), rows.MustEncode(e.MarshalVT())
+	key := s.assignReadyKey(e)
+	value := rows.MustEncode(e.MarshalVT())
 	s.Tx.Set(key, value)
 	if bytes.Equal(key, oldKey) {
 		return
@@ -192,7 +200,7 @@ func (s *Store) HistoryBucket(e *storagev1.Execution) uint32 {
 func (s *Store) armStartDeadline(e *storagev1.Execution) {
 	if at, ok := rows.StartDeadline(e); ok {
 		id := keys.IdentityOf(e)
-		s.Timers.Put(at, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id), keys.Ready(e), keys.TimerStartDeadline, "")
+		s.Timers.Put(at, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id), s.assignReadyKey(e), keys.TimerStartDeadline, "")
 	}
 }
 

@@ -40,15 +40,17 @@ func (s *Store) Unstarted(tenant, jobID string, j *storagev1.Job) (key []byte, e
 	if !s.Tx.HasJobFeatures() || !series.IsOneShot(j) || j.Template != nil {
 		return nil, nil
 	}
-	if key, e = s.readyOrHeld(keys.OneShotIdentity(tenant, jobID, j), j.Queue, j.Priority, j.FairnessKey); !s.IsUnstarted(e) {
+	if key, e = s.readyOrHeld(keys.OneShotIdentity(tenant, jobID, j), j.Queue, j.Priority, j.FairnessKey, 0); !s.IsUnstarted(e) {
 		return nil, nil
 	}
 	return key, e
 }
 
-func (s *Store) readyOrHeld(id keys.Identity, queue string, priority uint32, fairnessKey string) (key []byte, e *storagev1.Execution) {
+func (s *Store) readyOrHeld(
+	id keys.Identity, queue string, priority uint32, fairnessKey string, offsetMS int64,
+) (key []byte, e *storagev1.Execution) {
 	f := search.NewFinder(s.Tx, 0)
-	if e, key = f.InStream(&id, queue, priority, fairnessKey); e == nil {
+	if e, key = f.InStream(&id, queue, priority, fairnessKey, offsetMS); e == nil {
 		e, key = f.Held(&id)
 	}
 	return key, e
@@ -72,7 +74,7 @@ func (s *Store) HasCapacityFor(e *storagev1.Execution) bool {
 }
 
 // ReplaceTemplate gives the unstarted execution at key a new template. It keeps its state, so no event is recorded for it. Its
-// scheduled time decides its position in a new stream. If it gains or loses its steps, the caller must admit it again.
+// due time decides its position in a new stream. If it gains or loses its steps, the caller must admit it again.
 func (s *Store) ReplaceTemplate(key []byte, e *storagev1.Execution, t *storagev1.Template) {
 	run, old, begunMS := s.unclaimedRun(e), e.Template, e.FirstStartedMs
 	e.FirstStartedMs = 0 // the start deadline applies even to a run that has begun
@@ -109,7 +111,7 @@ func (s *Store) replaceSteps(run *runs.Run, e *storagev1.Execution, old *storage
 			kept[p.Name] = &storagev1.StepProgress{State: storagev1.StepState_STEP_STATE_PENDING, Generation: p.Generation}
 			continue
 		}
-		key, item := s.readyOrHeld(keys.ItemIdentity(run.ID, p, 0), p.Queue, p.Priority, run.FairnessKey)
+		key, item := s.readyOrHeld(keys.ItemIdentity(run.ID, p, 0), p.Queue, p.Priority, run.FairnessKey, e.OffsetMs)
 		s.ChargeRewrite(item)
 		if step := spec.StepNamed(e.Template, p.Name); item != nil && staysFirst(old.Steps[i], step) {
 			kept[p.Name], item.JobVersion = p, e.JobVersion

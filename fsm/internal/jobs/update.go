@@ -356,6 +356,9 @@ func (u *update) reschedule(paused bool, oldQueue string) {
 	j, tenant, jobID := u.j, u.c.Tenant, u.c.JobId
 	if u.schedule != nil {
 		j.FirstMs = series.FirstNominal(j)
+		if u.Tx.Meta.Level >= bound.DueOrderLevel {
+			series.RememberOffset(j, u.schedule)
+		}
 		j.Schedule = u.schedule
 		if !series.IsOneShot(j) {
 			u.moveRecurring(paused)

@@ -32,8 +32,8 @@ func (id *Identity) size() int {
 
 // String is the execution id: tenant~job~incarnation~kind~nominal, and ~discriminator if there is one.
 func (id Identity) String() string {
-	b := make([]byte, 0, id.size()+32)
-	b = append(append(append(append(b, id.Tenant...), '~'), id.JobID...), '~')
+	var buf [128]byte
+	b := append(append(append(append(buf[:0], id.Tenant...), '~'), id.JobID...), '~')
 	b = append(strconv.AppendUint(b, id.Incarnation, 10), '~', KindChar(id.Kind), '~')
 	b = strconv.AppendInt(b, id.NominalMS, 10)
 	if id.Discriminator != "" {

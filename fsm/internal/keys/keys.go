@@ -4,6 +4,7 @@ package keys
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -155,13 +156,42 @@ func BlobPrefix(tenant, jobID string, incarnation uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, incarnation)
 }
 
+// Stream names the ready executions of one queue, priority and fairness key of a tenant.
+type Stream struct {
+	Queue       string
+	Priority    uint32
+	FairnessKey string
+}
+
+// StreamOf returns the stream of the executions with a template, which may be nil.
+func StreamOf(t *storagev1.Template) Stream {
+	return Stream{t.GetQueue(), t.GetPriority(), t.GetFairnessKey()}
+}
+
+// Ready returns the key of e's row while it is ready.
 func Ready(e *storagev1.Execution) []byte {
-	t := e.Template
-	n := 1 + len(t.GetQueue()) + 2 + len(e.Tenant) + 1 + len(t.GetFairnessKey()) + 1 + 8 + len(e.JobId) + 1 + 9 + len(e.Discriminator) + 1
-	b := appendReadyStream(make([]byte, 0, n), t.GetQueue(), t.GetPriority(), e.Tenant, t.GetFairnessKey())
-	b = AppendName(AppendTime(b, e.NominalMs), e.JobId)
-	b = append(binary.BigEndian.AppendUint64(b, e.Incarnation), KindChar(e.Kind))
-	return AppendName(b, e.Discriminator)
+	id, offsetMS := IdentityOf(e), int64(0)
+	if e.ReadyKeyHasOffset {
+		offsetMS = e.OffsetMs
+	}
+	return ReadyIn(StreamOf(e.Template), &id, offsetMS)
+}
+
+// FitsReadyKey reports whether a ready key can hold a jitter offset. Every offset that a schedule can have does, except 0.
+func FitsReadyKey(offsetMS int64) bool { return offsetMS > 0 && offsetMS <= bound.DayMS }
+
+// ReadyIn returns the ready key of an execution that is due offsetMS after its nominal time. The due time follows the stream's prefix.
+// An offset that is not 0 is also appended, so that the key still holds the nominal time. Keys below bound.DueOrderLevel have none.
+func ReadyIn(s Stream, id *Identity, offsetMS int64) []byte {
+	n := 1 + len(s.Queue) + 2 + len(id.Tenant) + 1 + len(s.FairnessKey) + 1 + 8 + len(id.JobID) + 1 + 9 + len(id.Discriminator) + 1 + 4
+	b := appendReadyStream(make([]byte, 0, n), s.Queue, s.Priority, id.Tenant, s.FairnessKey)
+	b = AppendName(AppendTime(b, id.NominalMS+offsetMS), id.JobID)
+	b = append(binary.BigEndian.AppendUint64(b, id.Incarnation), KindChar(id.Kind))
+	b = AppendName(b, id.Discriminator)
+	if offsetMS != 0 {
+		b = binary.BigEndian.AppendUint32(b, uint32(offsetMS))
+	}
+	return slices.Clip(b)
 }
 
 func appendReadyStream(b []byte, queue string, priority uint32, tenant, fairness string) []byte {
@@ -180,7 +210,7 @@ func ReadyPriorityPrefix(queue string, priority uint32) []byte {
 }
 
 // ReadyStreamPrefix starts the keys of one stream: a queue's ready executions of one priority, tenant and
-// fairness key, which sort by nominal time.
+// fairness key, which sort by due time.
 func ReadyStreamPrefix(queue string, priority uint32, tenant, fairness string) []byte {
 	b := make([]byte, 0, 1+len(queue)+2+len(tenant)+1+len(fairness)+1)
 	return appendReadyStream(b, queue, priority, tenant, fairness)

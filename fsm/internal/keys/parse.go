@@ -115,6 +115,11 @@ func ParseReady(key []byte) (id Identity, queue, fairness string, priority uint3
 	id.JobID, id.Incarnation = k.Name(), k.U64()
 	id.Kind, ok = CharKind(k.Byte())
 	id.Discriminator = k.Name()
+	if len(k.s) == 4 {
+		offsetMS := int64(k.U32())
+		id.NominalMS -= offsetMS
+		ok = ok && FitsReadyKey(offsetMS)
+	}
 	if !ok || !k.End() || inverse > bound.MaxPriority {
 		return Identity{}, "", "", 0, false
 	}

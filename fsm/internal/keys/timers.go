@@ -15,7 +15,7 @@ const (
 	TimerStartDeadline TimerKind = 3
 	// TimerOneShot fires a one-shot: ref = tenant and job, value = its execution.
 	TimerOneShot TimerKind = 4
-	// TimerRecurring fires a recurring job: ref = tenant and job, value = its queue and phase.
+	// TimerRecurring fires a recurring job: ref = tenant and job, value = its queue, its phase and a summary of its template.
 	TimerRecurring TimerKind = 5
 	// TimerExpand asks for a cron job's next instants: ref = tenant and job, no value.
 	TimerExpand TimerKind = 6
@@ -82,6 +82,14 @@ func TimerKindOf(key []byte) TimerKind {
 		return 0
 	}
 	return TimerKind(key[1+8])
+}
+
+// TimerTime returns the time in a timer's key, or false for any other key.
+func TimerTime(key []byte) (atMS int64, ok bool) {
+	if len(key) < 1+8 || key[0] != KindTimer {
+		return 0, false
+	}
+	return int64(binary.BigEndian.Uint64(key[1:]) ^ 1<<63), true
 }
 
 // TimerStart returns the first possible key of a timer at ms.

@@ -35,7 +35,7 @@ func Amend(s rows.State, backupMS int64, nowMicros uint64) error {
 // new cluster the shard has no upgrade to roll back, so it gets the highest level, and the release of
 // an old backup follows the current rules.
 func markRestored(m *storagev1.Meta, backupMS int64, nowMicros uint64) {
-	m.Level = bound.MaxLevel
+	rows.RaiseLevel(m, bound.MaxLevel)
 	m.Fencing, m.Incarnation, m.History = nowMicros, nowMicros, nowMicros
 	m.Quarantine, m.Released = &storagev1.Quarantine{BackupMs: backupMS, RestoredMs: int64(nowMicros / 1000)}, nil
 }

@@ -287,17 +287,20 @@ func (c *occurrenceLister) ready() {
 		}
 		return true
 	})
+	offsetsMS := append(slices.Clone(series.Offsets(c.j)), 0)
 	for _, prefix := range streams {
-		c.stream(prefix, max(1, c.seeks/len(streams)))
+		for _, offsetMS := range offsetsMS {
+			c.stream(prefix, offsetMS, max(1, c.seeks/len(streams)/len(offsetsMS)))
+		}
 	}
 }
 
-// stream reads the job's ready executions in a stream. The stream also holds other
-// jobs' executions, so it seeks from one time to the next, at most most times.
-func (c *occurrenceLister) stream(prefix []byte, most int) {
+// stream reads the job's ready executions in a stream whose keys hold the given jitter offset. The stream also holds other
+// jobs' executions, so it seeks from one nominal time to the next, at most most times.
+func (c *occurrenceLister) stream(prefix []byte, offsetMS int64, most int) {
 	end := keys.PrefixEnd(prefix)
 	if c.q.ToMS != 0 {
-		end = keys.AppendTime(bytes.Clone(prefix), c.q.ToMS+1)
+		end = keys.AppendTime(bytes.Clone(prefix), c.q.ToMS+offsetMS+1)
 	}
 	had := len(c.items)
 	for atMS, seeks := c.fromMS, 0; ; seeks++ {
@@ -306,26 +309,39 @@ func (c *occurrenceLister) stream(prefix []byte, most int) {
 			return
 		}
 		next := int64(-1)
-		c.Rows.Scan(keys.AppendName(keys.AppendTime(bytes.Clone(prefix), atMS), c.q.JobID), end, func(key, value []byte) bool {
-			id := keys.MustIdentity(key)
-			if id.JobID == c.q.JobID && id.NominalMS == atMS {
-				if id.IsStep() && id.Incarnation == c.j.Incarnation && (!c.withSteps || len(c.items)-had > c.limit) {
-					next = atMS + 1 // steps sort after the job's other executions for this time
-					return false
+		c.Rows.Scan(keys.AppendName(keys.AppendTime(bytes.Clone(prefix), atMS+offsetMS), c.q.JobID), end, func(key, value []byte) bool {
+			id, due := keys.MustIdentity(key), keys.ReadPart(key[len(prefix):])
+			next = due.Time() - offsetMS
+			if id.JobID != c.q.JobID || next != atMS {
+				if id.JobID > c.q.JobID {
+					next++
 				}
+				return false
+			}
+			if id.IsStep() && id.Incarnation == c.j.Incarnation && (!c.withSteps || len(c.items)-had > c.limit) {
+				next++ // steps sort after the job's other executions for this time
+				return false
+			}
+			if id.NominalMS == atMS { // otherwise it has another offset
 				c.addExecution(rows.DecodeExecution(key, bytes.Clone(value)))
-				return true
 			}
-			if next = id.NominalMS; id.JobID > c.q.JobID {
-				next++
-			}
-			return false
+			next = -1
+			return true
 		})
 		if next < 0 {
 			return
 		}
-		atMS = next
+		atMS = c.firstPossible(next, offsetMS)
 	}
+}
+
+// firstPossible skips the nominal times from atMS on that the job's executions cannot have. That saves seeks among jittered cron jobs,
+// which are due at any millisecond, although their nominal times are whole seconds. Triggered executions have no jitter.
+func (c *occurrenceLister) firstPossible(atMS, offsetMS int64) int64 {
+	if j := c.j; j.Schedule.GetCron() == nil || j.WatermarkMs%1000 != 0 || atMS <= j.RedefinedMs || offsetMS == 0 && j.Triggered {
+		return atMS
+	}
+	return atMS + series.FloorMod(-atMS, 1000)
 }
 
 // ofJob adds the waiting and queued occurrences that the job's row describes, and sets

@@ -154,8 +154,9 @@ func (o *OutcomeReader) HasLargeBacklog() bool {
 // complete reports that there are no other streams.
 func (o *OutcomeReader) FindReady(id keys.Identity) (found []StoredOutcome, complete bool) {
 	walk := search.NewFinder(o.f.Rows, 2*bound.MaxListSeeks)
+	offsetsMS := series.Offsets(rows.ReadJob(o.f.Rows, id.Tenant, id.JobID))
 	walk.Streams(id.Tenant, func(queue, fairness string, priority uint32, _ []byte) bool {
-		if e, key := walk.InStream(&id, queue, priority, fairness); e != nil {
+		if e, key := walk.InStream(&id, queue, priority, fairness, offsetsMS...); e != nil {
 			found = append(found, o.summary(key[0], e))
 		}
 		return found == nil
@@ -243,7 +244,10 @@ func (s *outcomeSearch) executions() {
 		s.found = append(s.found, found)
 	}
 	if s.unloadedReady != nil {
-		s.seekReady(fromMS)
+		for _, offsetMS := range series.Offsets(s.j.Job) {
+			s.seekReady(fromMS, offsetMS)
+		}
+		s.seekReady(fromMS, 0)
 	}
 }
 
@@ -298,24 +302,22 @@ func (s *outcomeSearch) scan(space []byte, char byte, fromMS int64) {
 }
 
 // seekReady reads the job's ready executions that were not loaded from the job's own
-// stream. It skips both the times that the schedule does not name and those for which the
-// stream has no rows.
-func (s *outcomeSearch) seekReady(fromMS int64) {
+// stream, and whose keys hold the given jitter offset. It skips both the times that the
+// schedule does not name and those for which the stream has no rows.
+func (s *outcomeSearch) seekReady(fromMS, offsetMS int64) {
 	j := s.j.Job
-	t := j.Template
-	if t == nil {
-		t = &storagev1.Template{Queue: j.Queue, Priority: j.Priority, FairnessKey: j.FairnessKey}
+	stream := keys.Stream{Queue: j.Queue, Priority: j.Priority, FairnessKey: j.FairnessKey}
+	if j.Template != nil {
+		stream = keys.StreamOf(j.Template)
 	}
-	end := keys.PrefixEnd(keys.ReadyStreamPrefix(t.Queue, t.Priority, s.j.Tenant, t.FairnessKey))
+	prefix := keys.ReadyStreamPrefix(stream.Queue, stream.Priority, s.j.Tenant, stream.FairnessKey)
+	end := keys.PrefixEnd(prefix)
 	for n := 0; ; n++ {
 		atMS, ok := s.q.NextMS(fromMS)
 		if !ok || !s.fits(n, atMS) {
 			return
 		}
-		want := keys.Ready(&storagev1.Execution{
-			Tenant: s.j.Tenant, JobId: s.j.JobID, Incarnation: j.Incarnation, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
-			NominalMs: atMS, Template: t,
-		})
+		want := keys.ReadyIn(stream, new(s.j.Execution(atMS)), offsetMS)
 		s.f.Spend()
 		key, value := rows.First(s.f.Rows, want, end)
 		if key == nil {
@@ -324,7 +326,7 @@ func (s *outcomeSearch) seekReady(fromMS int64) {
 		if bytes.Equal(key, want) && bytes.Compare(key, s.unloadedReady) >= 0 {
 			s.add(rows.DecodeExecution(key, value), key)
 		}
-		id := keys.MustIdentity(key)
-		fromMS = max(atMS+1, id.NominalMS)
+		found := keys.ReadPart(key[len(prefix):])
+		fromMS = max(atMS+1, found.Time()-offsetMS)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -39,13 +40,14 @@ type waitingStep struct {
 func waitingSteps(f *search.Finder, id keys.Identity) (found []waitingStep, complete bool) {
 	id = keys.RunIdentity(id)
 	run, size := rows.ReadRun(f.Rows, &id), 0
+	offsetsMS := series.Offsets(rows.ReadJob(f.Rows, id.Tenant, id.JobID))
 	for _, p := range run.GetSteps() {
 		for _, item := range p.Live {
 			if size >= maxItemScanBytes {
 				return found, false
 			}
 			itemID := keys.ItemIdentity(id, p, item)
-			e, key := f.InStream(&itemID, p.Queue, p.Priority, run.FairnessKey)
+			e, key := f.InStream(&itemID, p.Queue, p.Priority, run.FairnessKey, offsetsMS...)
 			if e == nil {
 				e, key = f.Retrying(&itemID)
 			}

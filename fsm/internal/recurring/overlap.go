@@ -64,7 +64,7 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 		}
 		if e == nil {
 			t := j.Template
-			e, key = f.InStream(&id, t.GetQueue(), t.GetPriority(), t.GetFairnessKey())
+			e, key = f.InStream(&id, t.GetQueue(), t.GetPriority(), t.GetFairnessKey(), series.Offsets(j)...)
 		}
 		if e != nil {
 			s.Executions.Cancel(key, e, "")

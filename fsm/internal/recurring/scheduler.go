@@ -79,6 +79,11 @@ func (s *Scheduler) DecideDue(tenant, jobID string, j *storagev1.Job, d *executi
 	if j.HeldRule != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 		dueTo = min(dueTo, missedTo) // The pause's policy ends there; the next firing uses the job's.
 	}
+	// A claim leases one execution for each pick. The occurrences that were due after all of its picks are not next in line, and are cheaper
+	// to pick as the job's timer than as ready rows. An overlap policy has to see them all, to skip those that overlap.
+	if toMS, ok := d.PickedToMS(); ok && !series.Blocks(j) {
+		dueTo = min(dueTo, max(missedTo, toMS-series.Offset(j)))
+	}
 	next, ok := series.Next(j, j.WatermarkMs)
 	if last, any := series.LastUpTo(j, missedTo); ok && any && next <= last {
 		s.Verdicts.skipMissed(tenant, jobID, j, next, last)

@@ -84,6 +84,8 @@ const (
 	executionTemplate     protowire.Number = 8
 	executionState        protowire.Number = 9
 	executionKind         protowire.Number = 4
+	executionOffset       protowire.Number = 29
+	scheduleOffset        protowire.Number = 6
 	executionBlocked      protowire.Number = 61
 	memberDead            protowire.Number = 5
 	ExecutionReadyMS      protowire.Number = 12

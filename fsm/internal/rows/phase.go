@@ -2,7 +2,6 @@ package rows
 
 import (
 	"bytes"
-	"encoding/binary"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -73,20 +72,4 @@ func JobWithPhase(r Reader, key []byte, phaseMS int64) *storagev1.Job {
 		}
 	}
 	return JobAt(r, key)
-}
-
-// RecurringTimer returns the value of a recurring job's timer. A timer that was set below
-// bound.PhaseLevel lacks the phase, even if its job has a phase row by now.
-func RecurringTimer(queue string, phaseMS int64) []byte {
-	if phaseMS == 0 {
-		return []byte(queue)
-	}
-	return binary.AppendUvarint(keys.AppendName(make([]byte, 0, len(queue)+1+binary.MaxVarintLen64), queue), uint64(phaseMS))
-}
-
-// ParseRecurringTimer is the inverse of RecurringTimer.
-func ParseRecurringTimer(value []byte) (queue []byte, phaseMS int64) {
-	queue, rest, _ := bytes.Cut(value, []byte{0})
-	phase, _ := binary.Uvarint(rest)
-	return queue, int64(phase)
 }

@@ -10,6 +10,7 @@ import (
 // TimerWork predicts the execution that a timer starts. It only guides the dispatcher's picks, and may turn out to be wrong.
 type TimerWork struct {
 	// ReadyKey is the key that the execution gets if it becomes ready. It is nil if the timer starts nothing that a worker can take.
+	// It includes the jitter at every level, although stored keys do so only from level 5.
 	ReadyKey []byte
 	// LeaseBytes is an upper bound on the size of its lease.
 	LeaseBytes int
@@ -30,6 +31,7 @@ type TimerChange struct {
 	template    *storagev1.Template
 	incarnation uint64
 	nextMS      int64
+	offsetMS    int64
 }
 
 // TimerWritten returns the change for a new row.
@@ -37,7 +39,7 @@ func TimerWritten(key, value []byte) TimerChange { return TimerChange{Key: key, 
 
 // RecurringTimerWritten returns the change for the timer of j's next occurrence.
 func RecurringTimerWritten(key []byte, j *storagev1.Job) TimerChange {
-	return TimerChange{Key: key, template: j.Template, incarnation: j.Incarnation, nextMS: j.NextMs}
+	return TimerChange{Key: key, template: j.Template, incarnation: j.Incarnation, nextMS: j.NextMs, offsetMS: j.Schedule.GetOffsetMs()}
 }
 
 // Work returns the work of a timer that was written.
@@ -47,20 +49,25 @@ func (c *TimerChange) Work() TimerWork {
 		return workInRow(&t, c.Key, c.value)
 	}
 	t.ID.Incarnation, t.ID.NominalMS = c.incarnation, c.nextMS
-	return ScheduledWork(t.ID, c.template)
+	return ScheduledWork(t.ID, c.offsetMS, c.template)
 }
 
 // ScheduledWork returns the work of a job's occurrence.
-func ScheduledWork(id keys.Identity, t *storagev1.Template) TimerWork {
+func ScheduledWork(id keys.Identity, offsetMS int64, t *storagev1.Template) TimerWork {
 	if len(t.GetSteps()) > 0 {
 		return TimerWork{}
 	}
 	id.Kind = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
-	key := readyKey(&id, t)
-	return TimerWork{
-		ReadyKey: key, LeaseBytes: LeaseOverheadBytes + 3*len(key) + t.SizeVT() + int(t.GetBlobSize()),
-		CanWait: t.GetSequence() == nil && t.GetStartDeadlineMs() == 0,
-	}
+	key := keys.ReadyIn(keys.StreamOf(t), &id, offsetMS)
+	return TimerWork{ReadyKey: key, LeaseBytes: scheduledLeaseBytes(key, t.SizeVT()+int(t.GetBlobSize())), CanWait: canWait(t)}
+}
+
+func scheduledLeaseBytes(readyKey []byte, templateBytes int) int {
+	return LeaseOverheadBytes + 3*len(readyKey) + templateBytes
+}
+
+func canWait(t *storagev1.Template) bool {
+	return t.GetSequence() == nil && t.GetStartDeadlineMs() == 0
 }
 
 // ReadTimerWork implements fsm.ReadTimerWork.
@@ -72,35 +79,42 @@ func ReadTimerWork(r Reader, key, value []byte) (TimerWork, error) {
 	if t.Kind != keys.TimerRecurring {
 		return workInRow(&t, key, value), nil
 	}
+	if work, ok := workInRecurringTimer(&t, value); ok {
+		return work, nil
+	}
 	job := jobRowOfTimer(r, &t, value)
 	nextMS, _ := FieldVarint(job, jobNextMS)
 	t.ID.Kind, t.ID.NominalMS = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE, int64(nextMS)
 	t.ID.Incarnation, _ = FieldVarint(job, jobIncarnation)
 	template, _ := FieldBytes(job, jobTemplate)
-	return encodedWork(&t.ID, template, len(key)+len(template)), nil
+	schedule, _ := FieldBytes(job, JobSchedule)
+	offsetMS, _ := FieldVarint(schedule, scheduleOffset)
+	return encodedWork(&t.ID, int64(offsetMS), template, len(key)+len(template)), nil
 }
 
 // workInRow returns the work of a timer whose row holds its execution. A malformed value has none, and is reported when it fires.
 func workInRow(t *keys.Timer, key, value []byte) TimerWork {
 	var unblockedMS int64
+	var offsetMS uint64
 	switch t.Kind {
 	case keys.TimerOneShot:
 		t.ID.Kind = storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
 		t.ID.Incarnation, _ = FieldVarint(value, executionIncarnation)
 	case keys.TimerRetry:
 		unblockedMS = UnblockedIn(value)
+		offsetMS, _ = FieldVarint(value, executionOffset)
 	default:
 		return TimerWork{}
 	}
 	template, _ := FieldBytes(value, executionTemplate)
-	w := encodedWork(&t.ID, template, len(key)+len(value))
+	w := encodedWork(&t.ID, int64(offsetMS), template, len(key)+len(value))
 	w.UnblockedMS = unblockedMS
 	return w
 }
 
 // encodedWork is ScheduledWork for an encoded template, and for any kind of execution. rowBytes is about the size of its ready row.
-func encodedWork(id *keys.Identity, template []byte, rowBytes int) TimerWork {
-	var t storagev1.Template
+func encodedWork(id *keys.Identity, offsetMS int64, template []byte, rowBytes int) TimerWork {
+	var t keys.Stream
 	canWait, isWorkflow := true, false
 	ok := eachField(template, func(f field) {
 		switch f.number {
@@ -121,13 +135,6 @@ func encodedWork(id *keys.Identity, template []byte, rowBytes int) TimerWork {
 	if !ok || isWorkflow || t.Queue == "" {
 		return TimerWork{}
 	}
-	key := readyKey(id, &t)
+	key := keys.ReadyIn(t, id, offsetMS)
 	return TimerWork{ReadyKey: key, LeaseBytes: LeaseOverheadBytes + 2*len(key) + rowBytes, CanWait: canWait}
-}
-
-func readyKey(id *keys.Identity, t *storagev1.Template) []byte {
-	return keys.Ready(&storagev1.Execution{
-		Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS, Discriminator: id.Discriminator,
-		Template: t,
-	})
 }

@@ -60,14 +60,16 @@ func (f *Finder) find(id *keys.Identity, leased func(*keys.Identity) (*storagev1
 			return e, key
 		}
 	}
-	e, key, only := f.ownStream(id)
+	f.Spend()
+	j := rows.ReadJob(f.Rows, id.Tenant, id.JobID)
+	e, key, only := f.ownStream(id, j)
 	if e != nil {
 		return e, key
 	}
 	if e, key = leased(id); e != nil || only {
 		return e, key
 	}
-	return f.ready(id)
+	return f.ready(id, series.Offsets(j))
 }
 
 // At reads the execution at key if it is id.
@@ -154,18 +156,16 @@ func (f *Finder) LiveBuckets() []uint32 {
 	return f.buckets
 }
 
-// ownStream searches the job's current stream. only means that id cannot be ready in
+// ownStream searches the current stream of the job j, which may be nil. only means that id cannot be ready in
 // any other, since the stream of a step, or of a one-shot job that has fired, is fixed.
-func (f *Finder) ownStream(id *keys.Identity) (e *storagev1.Execution, key []byte, only bool) {
-	f.Spend()
+func (f *Finder) ownStream(id *keys.Identity, j *storagev1.Job) (e *storagev1.Execution, key []byte, only bool) {
 	if id.IsStep() {
 		run := rows.ReadRun(f.Rows, id)
 		if p, _ := rows.ProgressOf(run, id); p != nil {
-			e, key = f.InStream(id, p.Queue, p.Priority, run.FairnessKey)
+			e, key = f.InStream(id, p.Queue, p.Priority, run.FairnessKey, series.Offsets(j)...)
 			return e, key, true
 		}
 	}
-	j := rows.ReadJob(f.Rows, id.Tenant, id.JobID)
 	if j == nil || j.Incarnation != id.Incarnation {
 		return nil, nil, false
 	}
@@ -177,30 +177,35 @@ func (f *Finder) ownStream(id *keys.Identity) (e *storagev1.Execution, key []byt
 	if t == nil {
 		return nil, nil, false
 	}
-	e, key = f.InStream(id, t.Queue, t.Priority, t.FairnessKey)
+	e, key = f.InStream(id, t.Queue, t.Priority, t.FairnessKey, series.Offsets(j)...)
 	return e, key, false
 }
 
-// InStream reads the one key that id can have in a stream.
-func (f *Finder) InStream(id *keys.Identity, queue string, priority uint32, fairness string) (*storagev1.Execution, []byte) {
-	return f.At(keys.Ready(&storagev1.Execution{
-		Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS,
-		Discriminator: id.Discriminator,
-		Template:      &storagev1.Template{Queue: queue, Priority: priority, FairnessKey: fairness},
-	}), id)
+// InStream reads the keys that id can have in a stream: one for each of the jitter offsets that it may have, and one without.
+func (f *Finder) InStream(id *keys.Identity, queue string, priority uint32, fairness string, offsetsMS ...int64) (*storagev1.Execution, []byte) {
+	stream := keys.Stream{Queue: queue, Priority: priority, FairnessKey: fairness}
+	for _, offsetMS := range offsetsMS {
+		if !keys.FitsReadyKey(offsetMS) {
+			continue
+		}
+		if e, key := f.At(keys.ReadyIn(stream, id, offsetMS), id); e != nil {
+			return e, key
+		}
+	}
+	return f.At(keys.ReadyIn(stream, id, 0), id)
 }
 
 // ready searches every stream of the tenant, within bound.MaxStreamReads. This finds
 // executions created before their job's queue, priority or fairness key changed, or
 // before it was deleted. If the tenant has more streams, such an execution may not be
 // found until it is leased or has ended, but it still runs.
-func (f *Finder) ready(id *keys.Identity) (e *storagev1.Execution, key []byte) {
+func (f *Finder) ready(id *keys.Identity, offsetsMS []int64) (e *storagev1.Execution, key []byte) {
 	if f.streamReads >= bound.MaxStreamReads {
 		return nil, nil
 	}
 	walk := NewFinder(f.Rows, bound.MaxStreamReads-f.streamReads)
 	walk.Streams(id.Tenant, func(queue, fairness string, priority uint32, _ []byte) bool {
-		e, key = walk.InStream(id, queue, priority, fairness)
+		e, key = walk.InStream(id, queue, priority, fairness, offsetsMS...)
 		return e == nil
 	})
 	f.streamReads += walk.Spent

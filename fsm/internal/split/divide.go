@@ -146,7 +146,7 @@ func divideMeta(parent, counted *storagev1.Meta) (heirRow, otherRow []byte) {
 		Fencing: h.Fencing, Incarnation: h.Incarnation, History: h.History, Repairs: h.Repairs,
 		ClockMs: h.ClockMs, LowWaterMs: h.LowWaterMs, Deferral: h.Deferral, PurgedToMs: h.PurgedToMs, ExpiredToMs: h.ExpiredToMs,
 		ZoneVersion: h.ZoneVersion, ZoneTarget: h.ZoneTarget, RecurringIndexed: h.RecurringIndexed, RecurringIndexCursor: h.RecurringIndexCursor,
-		SettingsFloor: h.SettingsFloor, SettingsForgottenMs: h.SettingsForgottenMs,
+		SettingsFloor: h.SettingsFloor, SettingsForgottenMs: h.SettingsForgottenMs, ReadyReorderCursor: h.ReadyReorderCursor,
 		EventLog: parent.Split.Other, EventForkOffset: h.EventOffset, ForkFencing: h.Fencing,
 	}
 	if q := h.Released; q != nil {

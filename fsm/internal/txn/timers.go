@@ -39,12 +39,17 @@ func (x *Timers) Put(atMS int64, key, value []byte, kind keys.TimerKind, queue s
 // PutRecurring is Put for the timer of j's next occurrence.
 func (x *Timers) PutRecurring(atMS int64, tenant, jobID string, j *storagev1.Job) {
 	key, queue := keys.JobTimer(atMS, keys.TimerRecurring, tenant, jobID), j.Template.GetQueue()
-	x.put(atMS, key, rows.RecurringTimer(queue, x.tx.PhaseOf(j)), keys.TimerRecurring, queue)
+	x.put(atMS, key, rows.RecurringTimerAt(x.tx.Meta.Level, j, x.tx.PhaseOf(j), atMS), keys.TimerRecurring, queue)
 	x.report(rows.RecurringTimerWritten(key, j))
 }
 
-// AnnounceRecurring reports j's timer to the leader again, after a change of its template.
+// AnnounceRecurring reports j's timer to the leader again, after a change of its template. It also rewrites the timer, if the level is
+// one at which that describes the template.
 func (x *Timers) AnnounceRecurring(atMS int64, tenant, jobID string, j *storagev1.Job) {
+	if x.tx.Meta.Level >= bound.TimerWorkLevel {
+		x.PutRecurring(atMS, tenant, jobID, j)
+		return
+	}
 	x.report(rows.RecurringTimerWritten(keys.JobTimer(atMS, keys.TimerRecurring, tenant, jobID), j))
 }
 

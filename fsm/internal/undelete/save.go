@@ -212,6 +212,7 @@ func (sv *saver) addExecution(key []byte, e *storagev1.Execution) {
 }
 
 func (sv *saver) withRecords(e *storagev1.Execution) *storagev1.SavedExecution {
+	e.ReadyKeyHasOffset = false // that depends on the level of the shard that restores it
 	x := &storagev1.SavedExecution{Execution: e}
 	sv.readJournal(x)
 	if !e.HasLogs {

@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
@@ -39,6 +40,8 @@ type pass struct {
 	execution *storagev1.Execution
 	key       []byte
 	graph     *spec.Graph
+	// offsetsMS holds the jitter offsets that the run's steps may have.
+	offsetsMS []int64
 	// limit is the Tx.Work at which the pass ends. It allows some progress, however full the entry is.
 	limit int
 }
@@ -55,6 +58,11 @@ func (en *Engine) advance(id keys.Identity) {
 	e, key := search.NewFinder(en.Tx, 0).Held(&owner)
 	if e.GetState() == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && en.cancelIfNeeded(key, e) == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
 		ps.execution, ps.key = e, key
+	}
+	if e != nil {
+		ps.offsetsMS = []int64{e.OffsetMs}
+	} else {
+		ps.offsetsMS = series.Offsets(rows.ReadJob(en.Tx, id.Tenant, id.JobID))
 	}
 	en.Tx.Charge(e.SizeVT() + run.SizeVT())
 	ps.limit = max(bound.MaxBatch, en.Tx.Work+1)

@@ -105,7 +105,7 @@ func (ps *pass) cancelItems(p *storagev1.StepProgress) {
 
 func (ps *pass) cancelItem(p *storagev1.StepProgress, id keys.Identity) {
 	f := search.NewFinder(ps.Tx, 0)
-	e, key := f.InStream(&id, p.Queue, p.Priority, ps.run.FairnessKey)
+	e, key := f.InStream(&id, p.Queue, p.Priority, ps.run.FairnessKey, ps.offsetsMS...)
 	if e == nil {
 		e, key = f.Retrying(&id)
 	}

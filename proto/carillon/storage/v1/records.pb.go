@@ -2003,10 +2003,13 @@ type Job struct {
 	Undeletion *Undeletion `protobuf:"bytes,79,opt,name=undeletion,proto3" json:"undeletion,omitempty"`
 	// Level 4. Copies of the fields of a one-shot job's execution, which has no row while the job is paused. has_journal is set only by a
 	// signal that arrives before the job has fired.
-	HasJournal    bool    `protobuf:"varint,80,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
-	Parent        *Parent `protobuf:"bytes,81,opt,name=parent,proto3" json:"parent,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HasJournal bool    `protobuf:"varint,80,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	Parent     *Parent `protobuf:"bytes,81,opt,name=parent,proto3" json:"parent,omitempty"`
+	// Level 5. The latest jitter offsets that updates have replaced, newest first. They are needed to find the ready executions
+	// that were created with them.
+	FormerOffsetsMs []int64 `protobuf:"varint,82,rep,packed,name=former_offsets_ms,json=formerOffsetsMs,proto3" json:"former_offsets_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -2406,6 +2409,13 @@ func (x *Job) GetHasJournal() bool {
 func (x *Job) GetParent() *Parent {
 	if x != nil {
 		return x.Parent
+	}
+	return nil
+}
+
+func (x *Job) GetFormerOffsetsMs() []int64 {
+	if x != nil {
+		return x.FormerOffsetsMs
 	}
 	return nil
 }
@@ -2896,8 +2906,10 @@ type Execution struct {
 	Parent *Parent `protobuf:"bytes,75,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Level 4. Set if the execution was requeued before it had started. The start deadline of its template then does not apply to it.
 	IgnoresStartDeadline bool `protobuf:"varint,76,opt,name=ignores_start_deadline,json=ignoresStartDeadline,proto3" json:"ignores_start_deadline,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Level 5. Set if the execution has jitter, and its ready key holds its due time instead of its nominal time.
+	ReadyKeyHasOffset bool `protobuf:"varint,77,opt,name=ready_key_has_offset,json=readyKeyHasOffset,proto3" json:"ready_key_has_offset,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -3304,6 +3316,13 @@ func (x *Execution) GetParent() *Parent {
 func (x *Execution) GetIgnoresStartDeadline() bool {
 	if x != nil {
 		return x.IgnoresStartDeadline
+	}
+	return false
+}
+
+func (x *Execution) GetReadyKeyHasOffset() bool {
+	if x != nil {
+		return x.ReadyKeyHasOffset
 	}
 	return false
 }
@@ -4307,8 +4326,11 @@ type Meta struct {
 	// has no row is accepted only at a higher version.
 	SettingsFloor       uint64 `protobuf:"varint,125,opt,name=settings_floor,json=settingsFloor,proto3" json:"settings_floor,omitempty"`
 	SettingsForgottenMs int64  `protobuf:"varint,126,opt,name=settings_forgotten_ms,json=settingsForgottenMs,proto3" json:"settings_forgotten_ms,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Level 5. Set while ready rows of earlier levels may lack their jitter in their keys: the key at which housekeeping continues
+	// to move them.
+	ReadyReorderCursor []byte `protobuf:"bytes,127,opt,name=ready_reorder_cursor,json=readyReorderCursor,proto3" json:"ready_reorder_cursor,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -4780,6 +4802,13 @@ func (x *Meta) GetSettingsForgottenMs() int64 {
 		return x.SettingsForgottenMs
 	}
 	return 0
+}
+
+func (x *Meta) GetReadyReorderCursor() []byte {
+	if x != nil {
+		return x.ReadyReorderCursor
+	}
+	return nil
 }
 
 // Deferral keeps the due timers of a saturated shard from counting as missed.
@@ -7349,7 +7378,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aheaders\x18\r \x03(\v2\x1d.carillon.storage.v1.KeyValueR\aheaders\x126\n" +
 	"\x05retry\x18\x0e \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12\x19\n" +
 	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\xb6\x10\n" +
+	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\xe2\x10\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -7417,7 +7446,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"undeletion\x12\x1f\n" +
 	"\vhas_journal\x18P \x01(\bR\n" +
 	"hasJournal\x123\n" +
-	"\x06parent\x18Q \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\"q\n" +
+	"\x06parent\x18Q \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x12*\n" +
+	"\x11former_offsets_ms\x18R \x03(\x03R\x0fformerOffsetsMs\"q\n" +
 	"\n" +
 	"Undeletion\x12\x1d\n" +
 	"\n" +
@@ -7457,7 +7487,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xa5\x10\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xd6\x10\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7525,7 +7555,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"suspension\x18J \x01(\v2\x1f.carillon.storage.v1.SuspensionR\n" +
 	"suspension\x123\n" +
 	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x124\n" +
-	"\x16ignores_start_deadline\x18L \x01(\bR\x14ignoresStartDeadline\"\x91\x01\n" +
+	"\x16ignores_start_deadline\x18L \x01(\bR\x14ignoresStartDeadline\x12/\n" +
+	"\x14ready_key_has_offset\x18M \x01(\bR\x11readyKeyHasOffset\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
@@ -7612,7 +7643,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\x8e\x12\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xc0\x12\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -7689,7 +7720,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x15journal_entries_total\x18{ \x01(\x04R\x13journalEntriesTotal\x12#\n" +
 	"\rsignals_total\x18| \x01(\x04R\fsignalsTotal\x12%\n" +
 	"\x0esettings_floor\x18} \x01(\x04R\rsettingsFloor\x122\n" +
-	"\x15settings_forgotten_ms\x18~ \x01(\x03R\x13settingsForgottenMs\"j\n" +
+	"\x15settings_forgotten_ms\x18~ \x01(\x03R\x13settingsForgottenMs\x120\n" +
+	"\x14ready_reorder_cursor\x18\x7f \x01(\fR\x12readyReorderCursor\"j\n" +
 	"\bDeferral\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
 	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +

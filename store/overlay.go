@@ -29,6 +29,14 @@ type pending struct {
 	mayBeNew bool
 }
 
+// kind returns the first byte of the row's key, or 0 if that is empty.
+func (p *pending) kind() byte {
+	if len(p.key) == 0 {
+		return 0
+	}
+	return p.key[0]
+}
+
 type rowState uint8
 
 const (
@@ -142,11 +150,40 @@ func (o *overlay) sort() {
 		return
 	}
 	arrived := o.order[o.sorted:]
-	slices.SortFunc(arrived, func(a, b int32) int { return bytes.Compare(o.rows[a].key, o.rows[b].key) })
+	o.sortRows(arrived)
 	if o.sorted > 0 && o.less(arrived[0], o.order[o.sorted-1]) {
 		o.merge(arrived)
 	}
 	o.sorted = len(o.order)
+}
+
+// sortRows sorts a part of order. An entry alternates between kinds of rows, but writes most kinds in key order, or nearly so. So many rows
+// are first grouped by their kinds, which leaves little to compare.
+func (o *overlay) sortRows(order []int32) {
+	compare := func(a, b int32) int { return bytes.Compare(o.rows[a].key, o.rows[b].key) }
+	if len(order) <= overlayFewRows {
+		slices.SortFunc(order, compare)
+		return
+	}
+	var ends [256]int
+	for _, i := range order {
+		ends[o.rows[i].kind()]++
+	}
+	start := 0
+	for kind, n := range &ends {
+		ends[kind], start = start, start+n
+	}
+	o.spare = append(o.spare[:0], order...)
+	for _, i := range o.spare {
+		kind := o.rows[i].kind()
+		order[ends[kind]] = i
+		ends[kind]++
+	}
+	start = 0
+	for _, end := range &ends {
+		slices.SortFunc(order[start:end], compare)
+		start = end
+	}
 }
 
 // merge merges the arrived tail of order into its sorted head, from the back. It searches instead of comparing every row, because

@@ -62,7 +62,11 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 		s.counters.CacheHits++
 		return value, true
 	}
-	if p, i := s.timers.find(key); p != nil {
+	p, i := s.timers.find(key)
+	if p == nil && s.timers.read(s.committed, key) {
+		p, i = s.timers.find(key)
+	}
+	if p != nil {
 		s.counters.CacheHits++
 		return bytes.Clone(p.value(i)), true // so that it does not retain the page
 	}

@@ -9,12 +9,14 @@ import (
 )
 
 // Claims pick due timers in fair order, not in the order in which they are stored, and a seek costs as much as scanning ten rows.
-// A shard therefore scans the due timers once, and keeps them until they are picked. They are packed into pages, which hold twice as
-// many rows as the same memory in the Cache, and have no pointers for the garbage collector to follow.
+// A shard that has to seek to a picked timer therefore also reads the due timers after it, and keeps them until they are picked. They are
+// packed into pages, which hold twice as many rows as the same memory in the Cache, and have no pointers for the garbage collector to follow.
+//
+// No page is evicted: every due timer is going to be read, so none is more useful than another. Without room, timers are read one by one.
 
 const (
 	maxPageBytes = 64 << 10
-	// maxTimersRead bounds the rows that one call of ReadTimers scans.
+	// maxTimersRead bounds the rows that are scanned for one call of ReadTimers.
 	maxTimersRead = 8192
 	// pageRowBytes is the size of a pageRow.
 	pageRowBytes = 16
@@ -23,9 +25,11 @@ const (
 // timerPages holds copies of some of a shard's committed timers, in memory that it borrows from the cache.
 type timerPages struct {
 	cache *Cache
-	// pages are in key order, and each has a live row. All keys are below next, where the next scan begins at the earliest.
+	// pages are in key order and do not overlap. Each has a live row.
 	pages []*page
-	next  []byte
+	// A timer from first to last that is in no page is read with up to pageRows others, until budget rows have been read.
+	first, last      []byte
+	pageRows, budget int
 	// borrowed is guarded by cache.mu.
 	borrowed int64
 }
@@ -73,47 +77,13 @@ func (p *page) compacted() *page {
 // ReadTimers prepares for reading n timers with keys from first to last. It only saves time, and affects no result.
 func (s *Shard) ReadTimers(first, last []byte, n int) {
 	t := &s.timers
-	if bytes.Compare(first, t.next) < 0 {
-		first = t.next
-	}
-	end := append(bytes.Clone(last), 0)
-	it := s.committed.iterator(first, end)
-	if it == nil {
-		return
-	}
-	defer s.committed.release(it)
-	p := &page{}
-	for ok, read := it.First(), 0; ok; ok, read = it.Next(), read+1 {
-		key, value := it.Key()[prefixLen:], it.Value()
-		if size := len(key) + len(value); size > cap(p.data)-len(p.data) {
-			if !t.push(p) || read >= maxTimersRead {
-				t.next = bytes.Clone(key)
-				return
-			}
-			rows := 1 + min(max(n-read, read/4), maxPageBytes/size)
-			p = &page{data: make([]byte, 0, rows*size), rows: make([]pageRow, 0, rows+rows/8)}
-		}
-		p.add(key, value)
-		s.committed.rows++
-	}
-	t.push(p)
-	t.next = end
+	t.first, t.last = append(t.first[:0], first...), append(t.last[:0], last...)
+	t.pageRows, t.budget = n, maxTimersRead
 }
 
-// push appends a page unless it is empty, and reports whether there was room. It makes room by dropping the oldest pages.
-func (t *timerPages) push(p *page) bool {
-	if len(p.rows) == 0 {
-		return true
-	}
-	for !t.cache.lend(&t.borrowed, p.bytes()) {
-		if len(t.pages) == 0 {
-			return false
-		}
-		t.cache.lend(&t.borrowed, -t.pages[0].bytes())
-		t.pages = slices.Delete(t.pages, 0, 1)
-	}
-	t.pages = append(t.pages, p)
-	return true
+// locate returns the number of pages that begin at or before key.
+func (t *timerPages) locate(key []byte) int {
+	return sort.Search(len(t.pages), func(i int) bool { return bytes.Compare(t.pages[i].key(0), key) > 0 })
 }
 
 // find returns the page and index of a live row, or nil.
@@ -121,42 +91,101 @@ func (t *timerPages) find(key []byte) (*page, int) {
 	if len(t.pages) == 0 || len(key) == 0 || key[0] != fsm.KindTimer {
 		return nil, 0
 	}
-	after := sort.Search(len(t.pages), func(i int) bool { return bytes.Compare(t.pages[i].key(0), key) > 0 })
-	p := t.pages[max(0, after-1)]
+	p := t.pages[max(0, t.locate(key)-1)]
 	if i, ok := sort.Find(len(p.rows), func(i int) int { return bytes.Compare(key, p.key(i)) }); ok && !p.rows[i].isDead {
 		return p, i
 	}
 	return nil, 0
 }
 
+// read adds a page that begins at key, if ReadTimers has announced that key and no page spans it. It reports whether it did.
+func (t *timerPages) read(r *Reader, key []byte) bool {
+	if t.budget <= 0 || len(key) == 0 || key[0] != fsm.KindTimer || bytes.Compare(key, t.first) < 0 || bytes.Compare(key, t.last) > 0 {
+		return false
+	}
+	at, end := t.locate(key), append(bytes.Clone(t.last), 0)
+	if at > 0 {
+		if before := t.pages[at-1]; bytes.Compare(key, before.key(len(before.rows)-1)) <= 0 {
+			return false
+		}
+	}
+	if at < len(t.pages) && bytes.Compare(t.pages[at].key(0), end) < 0 {
+		end = t.pages[at].key(0)
+	}
+	p := readPage(r, key, end, t.pageRows)
+	if p == nil {
+		return false
+	}
+	t.budget -= len(p.rows)
+	if !t.cache.lend(&t.borrowed, p.bytes()) {
+		t.budget = 0
+		return false
+	}
+	t.pages = slices.Insert(t.pages, at, p)
+	return true
+}
+
+// readPage reads about n of the timers in [start, end), or as many as fit in a page. It returns nil if there are none.
+func readPage(r *Reader, start, end []byte, n int) (p *page) {
+	it := r.iterator(start, end)
+	if it == nil {
+		return nil
+	}
+	defer r.release(it)
+	for ok := it.First(); ok; ok = it.Next() {
+		key, value := it.Key()[prefixLen:], it.Value()
+		size := len(key) + len(value)
+		if p == nil {
+			rows := 1 + max(0, min(n, maxPageBytes/size))
+			p = &page{data: make([]byte, 0, rows*size), rows: make([]pageRow, 0, rows+rows/8)}
+		}
+		if size > cap(p.data)-len(p.data) || key[0] != fsm.KindTimer {
+			break
+		}
+		p.add(key, value)
+		r.rows++
+	}
+	if p == nil || len(p.rows) == 0 {
+		return nil
+	}
+	return p
+}
+
 // invalidate drops the rows that a commit has changed, and gives back the memory of pages that are half dead.
 func (t *timerPages) invalidate(written *overlay) {
+	t.budget = 0
 	if len(t.pages) == 0 {
 		return
 	}
 	for _, s := range written.spans {
-		if bytes.Compare(s.start, t.next) < 0 && (s.end == nil || bytes.Compare(s.end, t.pages[0].key(0)) > 0) {
+		if bytes.Compare(s.start, []byte{fsm.KindTimer + 1}) < 0 && (s.end == nil || bytes.Compare(s.end, t.pages[0].key(0)) > 0) {
 			t.clear()
 			return
 		}
 	}
+	var halfDead []*page
 	for i := range written.rows {
 		if p, at := t.find(written.rows[i].key); p != nil {
 			p.rows[at].isDead = true
 			p.dead++
+			if p.dead == (len(p.rows)+1)/2 {
+				halfDead = append(halfDead, p)
+			}
 		}
 	}
-	t.pages = slices.DeleteFunc(t.pages, func(p *page) bool {
-		if 2*p.dead >= len(p.rows) {
-			live := p.compacted()
-			t.cache.lend(&t.borrowed, live.bytes()-p.bytes())
+	for _, p := range halfDead {
+		live := p.compacted()
+		t.cache.lend(&t.borrowed, live.bytes()-p.bytes())
+		if len(live.rows) > 0 {
 			*p = *live
+		} else {
+			at := t.locate(p.key(0))
+			t.pages = slices.Delete(t.pages, at-1, at)
 		}
-		return len(p.rows) == 0
-	})
+	}
 }
 
 func (t *timerPages) clear() {
-	t.pages, t.next = nil, nil
+	t.pages, t.budget = nil, 0
 	t.cache.takeBack(&t.borrowed)
 }

@@ -281,7 +281,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	})
 	dispatching := dispatch.Config{
 		Logger: n.logger, Starved: s.permits.Starved, Tick: tuning.FireTick, SlowTick: tuning.SlowFireTick,
-		MaxTimers:   tuning.MaxTimers(n.cfg.DueJobsBytes),
+		MaxTimers: tuning.MaxTimers(n.cfg.DueJobsBytes), MaxReady: tuning.MaxReady(n.cfg.DueJobsBytes),
 		IsAmbiguous: func(err error) bool { return errors.Is(err, replica.ErrAmbiguous) },
 	}
 	expanding := expand.Config{Evaluator: n.zones.Evaluator(), Pace: tuning.ExpandPace, Failed: n.local.CorruptRows.Observe, Logger: n.logger}

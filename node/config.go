@@ -75,7 +75,7 @@ type Config struct {
 	MemTableBytes int64
 	RowCacheBytes int64
 	// DueJobsBytes limits the memory for due jobs that wait for a worker. Further ones are stored as ready executions, which takes more
-	// CPU. Zero or less means enough for a million jobs, which is also the most. Half as much again caches their rows.
+	// CPU. Zero or less means enough for two million jobs, which is also the most. Two thirds as much again caches their rows.
 	DueJobsBytes int64
 	// MaxPayloadBytes limits the size of a payload. It can be at most 1 MiB.
 	MaxPayloadBytes int

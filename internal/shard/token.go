@@ -28,7 +28,8 @@ func Checksum(b []byte) uint32 { return uint32(xxhash.Sum64(b)) }
 // Seal encodes a body.
 func (e Envelope) Seal(body []byte) string {
 	b := append(append(make([]byte, 0, 1+len(body)+checksumBytes), e.Version), body...)
-	return base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint32(b, e.Checksum(b)))
+	var text [64]byte // enough for a lease token, of which there is one for each job
+	return string(base64.RawURLEncoding.AppendEncode(text[:0], binary.BigEndian.AppendUint32(b, e.Checksum(b))))
 }
 
 // Open is the inverse of Seal.

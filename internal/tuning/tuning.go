@@ -53,12 +53,18 @@ func MaxQueueDelay(cmd *storagev1.Command) time.Duration {
 
 // MaxTimers returns the dispatch.Config.MaxTimers that fits in the given memory, which is unlimited unless it is positive.
 func MaxTimers(bytes int64) int {
-	// A timer takes about 320 bytes, and an eighth as many are loaded before they are due.
-	const perTimer, least, most = 360, 1000, 1_000_000
+	// A timer takes about 160 bytes, and an eighth as many are loaded before they are due. The rest is for the keys of MaxReady.
+	const perTimer, least, most = 280, 1000, 2_000_000
 	if bytes <= 0 {
 		return most
 	}
 	return int(min(max(bytes/perTimer, least), most))
+}
+
+// MaxReady returns the dispatch.Config.MaxReady that fits in the same memory. With more keys for each flow, a seek loads more of them.
+func MaxReady(dueJobsBytes int64) int {
+	const least, most = 1 << 17, 1 << 20
+	return min(max(MaxTimers(dueJobsBytes), least), most)
 }
 
 // TimerCacheBytes returns the memory in which replicas keep the rows of due jobs, in addition to dueJobsBytes. It grows with the due set,

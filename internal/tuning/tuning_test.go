@@ -35,7 +35,7 @@ func TestOnlyNewWorkCanBeShed(t *testing.T) {
 }
 
 func TestMaxTimersFitsTheMemory(t *testing.T) {
-	for bytes, want := range map[int64]int{0: 1_000_000, 1: 1000, 16 << 20: 46_603, 1 << 40: 1_000_000} {
+	for bytes, want := range map[int64]int{0: 2_000_000, 1: 1000, 16 << 20: 59_918, 1 << 40: 2_000_000} {
 		if got := MaxTimers(bytes); got != want {
 			t.Errorf("%d bytes: got %d timers, want %d", bytes, got, want)
 		}

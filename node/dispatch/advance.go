@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"bytes"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -40,7 +41,7 @@ func (pl *plan) advance(sh *shard) {
 	// Without names, the oldest timers fire. That is cheaper, and the same if none is to remain.
 	if defers || sh.index.PicksTimers() && len(r.timers) < sh.timers.Due() {
 		for _, t := range s.Fire {
-			r.advance.Timers = append(r.advance.Timers, []byte(t.Key))
+			r.advance.Timers = append(r.advance.Timers, bytes.Clone(sh.timers.Key(t)))
 		}
 	}
 }
@@ -65,14 +66,17 @@ func (d *Dispatcher) advanceDone(r *round, result fsm.Result, err error) {
 // keepUnfired deals with the timers that a finished round was meant to fire and did not.
 func (d *Dispatcher) keepUnfired(r *round) {
 	sh := r.shard
+	if sh.dropped {
+		return
+	}
+	defer sh.index.SyncDue()
 	for _, t := range r.timers {
-		switch t.IsPicked = false; {
-		case !t.IsDue() || sh.dropped:
-		case t.AtMS < sh.lowWaterMS: // its row has been damaged
-			d.timers.remove(sh, t)
-		case t.AtMS > d.host.Now(): // the clock has gone back
-			d.timers.remove(sh, t)
-			sh.timers.Schedule(t)
+		switch atMS, isDue := sh.timers.DueAt(t); {
+		case !isDue:
+		case atMS < sh.lowWaterMS: // its row has been damaged
+			sh.timers.Remove(t)
+		case atMS > d.host.Now(): // the clock has gone back
+			sh.timers.Reschedule(t)
 		case r.fired == 0 && !sh.backoffUntil.After(r.began):
 			sh.backoffUntil = d.cfg.Clock().Add(timing.EarlyBackoff)
 		}

@@ -41,7 +41,7 @@ func (d *Dispatcher) becomeReady(t testing.TB, shard uint32, queue string, nomin
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.ready.Add(d.shards.byID[shard].index, ref)
+	d.shards.byID[shard].index.Add(&ref)
 }
 
 // TestPollsAreServedInTheOrderInWhichTheyCame, whatever queues they name: each takes from the queue that has had the fewest
@@ -59,7 +59,8 @@ func TestPollsAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 			shard uint32
 		}
 		ready := map[place][]int64{}
-		for nominal := range int64(random.IntN(40)) {
+		for i := range int64(random.IntN(40)) {
+			nominal := i * (timing.OlderMS + 1) // or a shard that already has picks would be preferred
 			at := place{queues[random.IntN(len(queues))], uint32(random.IntN(len(d.shards.led)))}
 			ready[at] = append(ready[at], nominal)
 			d.becomeReady(t, at.shard, at.queue, nominal)
@@ -191,7 +192,7 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	for i := range 5 {
 		m.add(readyRef(t, "a", "ahead", "", fmt.Sprint("x", i)))
 		m.add(readyRef(t, "b", "other", "", fmt.Sprint("z", i)))
-		d.ready.Add(busy.index, readyRef(t, "a", "behind", "", fmt.Sprint("y", i)))
+		busy.index.Add(new(readyRef(t, "a", "behind", "", fmt.Sprint("y", i))))
 	}
 	// Rejected picks are charged too, which puts the tenant far ahead.
 	m.sh.index.Access.IsOpen = true
@@ -199,8 +200,8 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	for range 1000 {
 		var c ready.Claim
 		s, _ := q.Slice(q.OpenRanks(), &timing.Alarm{Now: time.Now()})
-		d.ready.Take(&c, &s, 1, math.MaxInt)
-		d.ready.PutBack(&c)
+		d.ready.Picker.Take(&c, &s, 1, math.MaxInt)
+		d.ready.Picker.PutBack(&c)
 	}
 	now := time.Now()
 	busy.round = &round{shard: busy, began: now}
@@ -234,9 +235,7 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 		busy := d.lead(t, 1)
 		busy.round = &round{shard: busy, began: now.Add(-c.busy)}
 		m.add(readyRef(t, "q", "t", "", "young"))
-		old := readyRef(t, "q", "t", c.key, "old")
-		old.NominalMS -= c.leadMS
-		d.ready.Add(busy.index, old)
+		busy.index.Add(new(readyRefAt(t, "q", "t", c.key, "old", 1-c.leadMS)))
 		p, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
 		if err != nil {
 			t.Fatal(err)

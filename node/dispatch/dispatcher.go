@@ -103,7 +103,7 @@ func New(cfg Config, host Host) (*Dispatcher, error) {
 	d.leases = leases.New(host.ShardOf, wakePlanner)
 	d.polls = polls.New(d.ready, d.leases, wakePlanner)
 	ticker := tick.Ticker{TickMS: cfg.Tick.Milliseconds(), SlowMS: cfg.SlowTick.Milliseconds()}
-	d.timers = timerIndex{cfg: &d.cfg, shards: &d.shards, ready: d.ready, ticker: ticker}
+	d.timers = timerIndex{cfg: &d.cfg, shards: &d.shards, ticker: ticker}
 	d.loader = loader{cfg: &d.cfg, host: host, mu: &d.mu, wakePlanner: d.wakePlanner, ready: d.ready, timers: &d.timers, polls: d.polls}
 	return d, nil
 }
@@ -174,14 +174,12 @@ func (d *Dispatcher) Applied(id uint32, effects *fsm.Effects) {
 		return
 	}
 	wake := d.timers.applied(sh, effects, nowMS)
-	for _, key := range effects.Unready {
-		d.ready.Remove(sh.index, key)
-	}
+	sh.index.Apply(effects)
 	for i := range effects.Ended {
 		sh.leases.End(&effects.Ended[i])
-		d.ready.LeaseEnded(sh.index, &effects.Ended[i])
+		d.ready.Limiter.LeaseEnded(sh.index, &effects.Ended[i])
 	}
-	d.ready.ApplyPermits(sh.index, effects, nowMS)
+	d.ready.Limiter.ApplyPermits(sh.index, effects, nowMS)
 	if effects.SettingsChanged && !slices.Contains(d.loader.pending.settings, sh) {
 		d.loader.pending.settings = append(d.loader.pending.settings, sh)
 		signal(d.wakeLoader)
@@ -290,7 +288,7 @@ func (d *Dispatcher) Wants() (wants []Want) {
 	now := d.cfg.Clock()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.ready.Wants(now)
+	return d.ready.Limiter.Wants(now)
 }
 
 // signal wakes the goroutine that receives from ch, without blocking. Signals sent before it wakes are coalesced.

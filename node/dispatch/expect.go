@@ -16,7 +16,7 @@ import (
 // expected is the timer of a job that is not created yet.
 type expected struct {
 	shard *shard
-	timer *timers.Timer
+	timer timers.Ref
 }
 
 // expect adds the due jobs that the shard's next entry creates, if a poll is waiting for their queue and the entry has room to lease them.
@@ -45,18 +45,21 @@ func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 	}
 	for _, job := range jobs {
 		atMS := cmp.Or(job.Schedule.GetAtMs(), pl.nowMS)
-		if t := timers.NewAt(fsm.JobKey(job.Tenant, job.JobId), atMS, fsm.NewJobWork(job, atMS)); sh.timers.Expect(t, pl.Now) {
+		if t, ok := sh.timers.Expect(fsm.JobKey(job.Tenant, job.JobId), atMS, fsm.NewJobWork(job, atMS), pl.Now); ok {
 			pl.expected = append(pl.expected, expected{sh, t})
 		}
 	}
-	d.ready.Admit(sh.index)
+	sh.index.Admit()
 	d.piggybacked.expectedAt = pl.Now
 }
 
 // forgetExpected undoes expect.
 func (pl *plan) forgetExpected() {
 	for _, e := range pl.expected {
-		pl.d.timers.remove(e.shard, e.timer)
+		e.shard.timers.Remove(e.timer)
+	}
+	for _, e := range pl.expected {
+		e.shard.index.SyncDue()
 	}
 }
 

@@ -201,7 +201,7 @@ func TestTheOldestOfAllShardsGoFirst(t *testing.T) {
 		for _, e := range saturated(w, jobs, 250, 250) {
 			nominals = append(nominals, e.NominalMs)
 		}
-		if span := slices.Max(nominals) - slices.Min(nominals); span > 400 {
+		if span := slices.Max(nominals) - slices.Min(nominals); span > 500 { // they are a few seconds late, and a shard may lead by an eighth of that
 			t.Errorf("the first 250 of one a millisecond are of %d ms", span)
 		}
 	})

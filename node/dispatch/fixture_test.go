@@ -47,7 +47,7 @@ func (m *fixture) Scan(start, end []byte, fn func(key, value []byte) bool) {
 func (m *fixture) add(ref fsm.ReadyRef) {
 	m.keys = append(m.keys, string(ref.Key))
 	slices.Sort(m.keys)
-	m.d.ready.Add(m.sh.index, ref)
+	m.sh.index.Add(&ref)
 }
 
 // lead takes over a shard and loads it.
@@ -70,8 +70,13 @@ func (sh *shard) takeReleases() []*storagev1.Completion { return sh.leases.Begin
 // readyRef is an execution of priority 0 that is ready.
 func readyRef(t *testing.T, queue, tenant, key, id string) fsm.ReadyRef {
 	t.Helper()
+	return readyRefAt(t, queue, tenant, key, id, 1)
+}
+
+func readyRefAt(t *testing.T, queue, tenant, key, id string, dueMS int64) fsm.ReadyRef {
+	t.Helper()
 	ref, err := fsm.DecodeReady(fsm.ReadyKey(&storagev1.Execution{
-		Tenant: tenant, JobId: id, Incarnation: 1, NominalMs: 1, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
+		Tenant: tenant, JobId: id, Incarnation: 1, NominalMs: dueMS, Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 		Template: &storagev1.Template{Queue: queue, FairnessKey: key},
 	}))
 	if err != nil {

@@ -340,6 +340,8 @@ type job struct {
 	payloadBytes int
 	// recurs makes it a job that runs every day.
 	recurs bool
+	// every makes it a job that runs at that interval, starting at in. Each run is due jitter after its nominal time.
+	every, jitter time.Duration
 }
 
 // createItems returns the items that create the jobs, by shard.
@@ -357,6 +359,12 @@ func (h *host) createItems(jobs []job) map[uint32][]*storagev1.CreateJob {
 		schedule := &storagev1.Schedule{AtMs: now + j.in.Milliseconds()}
 		if j.recurs {
 			schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 24 * time.Hour.Milliseconds(), AnchorMs: schedule.AtMs + 1}}
+		}
+		if j.every > 0 {
+			schedule = &storagev1.Schedule{
+				Every:    &storagev1.Every{IntervalMs: j.every.Milliseconds(), AnchorMs: schedule.AtMs, StartMs: schedule.AtMs},
+				SpreadMs: j.every.Milliseconds(), OffsetMs: j.jitter.Milliseconds(),
+			}
 		}
 		byShard[shard] = append(byShard[shard], &storagev1.CreateJob{
 			Tenant: j.tenant, JobId: j.id, Hash: []byte("0123456789abcdef"),

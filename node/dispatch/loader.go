@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -80,12 +81,12 @@ func (ld *loader) nextLoad() func(context.Context) error {
 		sh := shift(&j.settings)
 		j.loadingSettings = true
 		return func(context.Context) error { return ld.loadSettings(sh) }
-	case len(j.timers) > 0 && (j.run >= longRun || !ld.ready.HasLoads()):
+	case len(j.timers) > 0 && (j.run >= longRun || !ld.ready.Loader.HasLoads()):
 		j.run = 0
 		sh := shift(&j.timers)
 		return func(context.Context) error { return ld.loadTimers(sh) }
 	}
-	if lvl := ld.ready.NextLoad(); lvl != nil {
+	if lvl := ld.ready.Loader.Next(); lvl != nil {
 		j.run++
 		return func(context.Context) error { return ld.loadLevel(lvl) }
 	}
@@ -142,7 +143,7 @@ func (ld *loader) isDropped(sh *shard) bool {
 
 // requestTimers queues the shard if it has timers to read or to admit, and reports whether it did.
 func (ld *loader) requestTimers(sh *shard, nowMS int64) bool {
-	if sh.loadingTimers || sh.timers.NextLoadMS() > nowMS && sh.timers.Arrived() == nil {
+	if sh.loadingTimers || sh.timers.NextLoadMS() > nowMS && !sh.timers.CanAdmit() {
 		return false
 	}
 	sh.loadingTimers = true
@@ -262,12 +263,12 @@ func (ld *loader) adopt(sh *shard) error {
 func (ld *loader) discover(sh *shard) error {
 	for done := false; !done; {
 		rows := ld.host.Rows(sh.id)
-		found, err := ready.Discover(rows)
+		found, err := scan.Discover(rows)
 		if err = readError("ready executions", sh.id, rows, err); err != nil {
 			return err
 		}
 		ld.mu.Lock()
-		done = sh.dropped || ld.ready.AddDiscovered(sh.index, found)
+		done = sh.dropped || sh.index.AddDiscovered(found)
 		ld.mu.Unlock()
 	}
 	return nil
@@ -287,7 +288,7 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 				return err
 			}
 			ld.mu.Lock()
-			more = ld.ready.CanLoad(lvl)
+			more = ld.ready.Loader.CanLoad(lvl)
 			ld.mu.Unlock()
 		}
 	}
@@ -298,16 +299,16 @@ func (ld *loader) loadLevels(ctx context.Context, sh *shard) error {
 func (ld *loader) loadLevel(lvl *ready.Level) (err error) {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	scan, ok := ld.ready.BeginScan(lvl)
-	if !ok {
+	load := ld.ready.Loader.Begin(lvl)
+	if load == nil {
 		return nil
 	}
 	ld.mu.Unlock()
 	rows := ld.host.Rows(lvl.Shard())
-	rows.Together(func() { err = scan.Read(rows, ld.mu) })
+	rows.Together(func() { err = load.Scan.Read(rows) })
 	ld.mu.Lock()
 	if err = readError("ready executions", lvl.Shard(), rows, err); err == nil {
-		ld.ready.EndScan(scan)
+		ld.ready.Loader.End(load)
 	}
 	return err
 }
@@ -324,7 +325,7 @@ func (ld *loader) stepCensus(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
 	count.Read(rows)
 	ld.mu.Lock()
-	more, err := ld.ready.EndCount(sh.index, count)
+	more, err := sh.index.EndCount(count)
 	if more {
 		ld.pending.censuses = append(ld.pending.censuses, sh)
 	}

@@ -62,8 +62,8 @@ type modelledNode struct {
 	// upcoming holds the jobs that are not created yet.
 	upcoming []job
 	// polls counts the claims made, and started the leases. lateness is that of the latest lease.
-	polls, started int
-	lateness       time.Duration
+	polls, started        int
+	lateness, maxLateness time.Duration
 	// The maps hold the lateness of each job's and tenant's latest lease. Workers never report on the job abandons.
 	latenessByID, latenessByTenant map[string]time.Duration
 	abandons                       string
@@ -216,7 +216,8 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 		n.started++
 		n.startedByTenant[e.Tenant]++
 		n.checkOrder(e)
-		n.lateness = n.clock.Sub(time.UnixMilli(e.NominalMs))
+		n.lateness = n.clock.Sub(time.UnixMilli(dueMS(e)))
+		n.maxLateness = max(n.maxLateness, n.lateness)
 		n.latenessByID[e.JobId], n.latenessByTenant[e.Tenant] = n.lateness, n.lateness
 		if e.JobId != n.abandons {
 			done := &byShard[n.ShardOf(e.Tenant, e.JobId)]
@@ -230,7 +231,9 @@ func (n *modelledNode) succeed(leases []*storagev1.Execution) {
 	}
 }
 
-// checkOrder fails if a flow's leases were not granted in the order of their scheduled times.
+func dueMS(e *storagev1.Execution) int64 { return e.NominalMs + e.OffsetMs }
+
+// checkOrder fails if a flow's leases were not granted in the order in which they were due.
 func (n *modelledNode) checkOrder(e *storagev1.Execution) {
 	if e.Attempt > 1 || e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER {
 		return
@@ -239,7 +242,7 @@ func (n *modelledNode) checkOrder(e *storagev1.Execution) {
 		n.ShardOf(e.Tenant, e.JobId),
 		fsm.TimerFlow{Queue: e.Template.Queue, Tenant: e.Tenant, Priority: e.Template.Priority, FairnessKey: e.Template.FairnessKey},
 	}
-	if other := n.latest[flow]; other != nil && other.NominalMs != e.NominalMs && (other.NominalMs < e.NominalMs) != (other.Fencing < e.Fencing) {
+	if other := n.latest[flow]; other != nil && dueMS(other) != dueMS(e) && (dueMS(other) < dueMS(e)) != (other.Fencing < e.Fencing) {
 		n.t.Fatalf("jobs %s and %s of %v started out of order", other.JobId, e.JobId, flow)
 	}
 	n.latest[flow] = e

@@ -55,7 +55,7 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 		proposals := pl.takePiggybacked(len(next) > 0)
 		return proposals, pl.Sleep
 	}
-	d.ready.Reclaim(&pl.Alarm)
+	d.ready.Loader.Reclaim(&pl.Alarm)
 	d.polls.Prune(now)
 	d.timers.noticeDue(nowMS, now)
 	for _, sh := range d.shards.led {
@@ -100,7 +100,7 @@ func (pl *plan) checkShard(sh *shard) {
 	if !sh.ready {
 		return
 	}
-	pl.wakeAtMS(d.ready.Reoffer(sh.index, pl.nowMS))
+	pl.wakeAtMS(d.ready.Limiter.Reoffer(sh.index, pl.nowMS))
 	if d.loader.requestTimers(sh, pl.nowMS) {
 		signal(d.wakeLoader)
 	} else if !sh.loadingTimers {
@@ -146,7 +146,8 @@ func (pl *plan) claims() {
 	if d.polls.CanMatch() {
 		for _, sh := range d.shards.led {
 			hasEntry := len(pl.next[sh.id]) > 0 || slices.ContainsFunc(d.piggybacked.proposals, func(p Proposal) bool { return p.Shard == sh.id })
-			if sh.index.Access = (ready.Access{IsOpen: pl.canOpen(sh), HasEntry: hasEntry}); sh.round != nil {
+			sh.index.Access = ready.Access{IsOpen: pl.canOpen(sh), HasEntry: hasEntry, NowMS: pl.nowMS}
+			if sh.round != nil {
 				sh.index.Access.BusySince = sh.round.began
 			}
 		}
@@ -167,8 +168,9 @@ func (pl *plan) Take(p *polls.Poll, s ready.Slice, most, freeBytes int) (n, size
 	sh := pl.d.shards.byID[s.Shard()]
 	r := pl.open(sh)
 	c := r.claim(p)
-	n, size = pl.d.ready.Take(&c.Claim, &s, min(most, roundLimit-r.rows), freeBytes)
+	n, size = pl.d.ready.Picker.Take(&c.Claim, &s, min(most, roundLimit-r.rows), freeBytes)
 	r.rows, c.picks, c.bytes = r.rows+n, c.picks+n, c.bytes+size
-	sh.index.Access.IsOpen, sh.index.Access.BusySince = pl.canOpen(sh), r.began
+	access := &sh.index.Access
+	access.IsOpen, access.HasEntry, access.BusySince = pl.canOpen(sh), true, r.began
 	return n, size
 }

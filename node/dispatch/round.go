@@ -1,7 +1,6 @@
 package dispatch
 
 import (
-	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -25,7 +24,7 @@ type round struct {
 	claims   []*claim
 	advance  *storagev1.Advance
 	// timers lists those that the claims and the advance are meant to fire, and fired counts those that they did.
-	timers []*timers.Timer
+	timers []timers.Ref
 	fired  int
 }
 
@@ -57,19 +56,13 @@ func (d *Dispatcher) proposals(r *round) (list []Proposal) {
 		add(&storagev1.Command{Completions: &storagev1.Completions{Items: r.releases}},
 			func(result fsm.Result, err error) { d.releasesDone(r, result, err) })
 	}
-	firstClaim := len(list)
 	for _, c := range r.claims {
 		cmd, req := c.Command(), &c.poll.Request
 		cmd.ClaimId, cmd.Worker, cmd.LeaseMs = req.ClaimID, req.Worker, req.LeaseMS
 		add(&storagev1.Command{Claim: cmd}, func(result fsm.Result, err error) { d.claimDone(r, c, result, err) })
 	}
 	if r.advance != nil {
-		at := len(list)
-		if !r.shard.index.PicksTimers() {
-			at = firstClaim // the claims have picked the rows that it writes
-		}
-		done := func(result fsm.Result, err error) { d.advanceDone(r, result, err) }
-		list = slices.Insert(list, at, Proposal{r.shard.id, &storagev1.Command{Advance: r.advance}, done})
+		add(&storagev1.Command{Advance: r.advance}, func(result fsm.Result, err error) { d.advanceDone(r, result, err) })
 	}
 	r.pending = len(list)
 	return list
@@ -104,12 +97,12 @@ func (d *Dispatcher) claimDone(r *round, c *claim, result fsm.Result, err error)
 	refused := d.refused(r, &result, err)
 	if !sh.dropped {
 		if refused {
-			d.ready.PutBack(&c.Claim)
+			d.ready.Picker.PutBack(&c.Claim)
 		} else {
 			for _, e := range result.Leases {
 				sh.leases.Add(e)
 			}
-			d.ready.Claimed(&c.Claim, result.Leases)
+			d.ready.Picker.Claimed(&c.Claim, result.Leases)
 		}
 	}
 	d.finishOne(r, &result)

@@ -184,6 +184,71 @@ func TestOverloadKeepsTheOrderOfAFlow(t *testing.T) {
 	}
 }
 
+// jittered returns jobs with the same nominal times, whose jitter is in an order unrelated to their ids.
+func jittered(n int, every time.Duration, tenants int) []job {
+	jobs := numbered(n, job{id: "j", queue: "q0", in: time.Second, every: every})
+	for i, position := range rand.New(rand.NewPCG(1, 2)).Perm(n) {
+		jobs[i].tenant, jobs[i].jitter = fmt.Sprint("t", i%tenants), every*time.Duration(position)/time.Duration(n)
+	}
+	return jobs
+}
+
+func TestOverloadStartsJitteredJobsInTheOrderInWhichTheyWereDue(t *testing.T) {
+	const jobs, every, late = 300, 12 * time.Second, 30 * time.Second
+	// The time passes in a single step, while claims are waiting.
+	stall := func(n *modelledNode) {
+		n.work(1)
+		n.clock = n.clock.Add(late)
+	}
+	idle := func(n *modelledNode) { n.idle(late) }
+	for name, c := range map[string]struct {
+		overload
+		fallBehind func(*modelledNode)
+		hasRows    bool
+	}{
+		"in the due set":     {overload{}, stall, false},
+		"as ready rows":      {overload{}, idle, true},
+		"beyond the due set": {overload{maxTimers: 100}, func(n *modelledNode) { n.work(1); n.clock = n.clock.Add(every) }, true},
+		"across a failover":  {overload{}, func(n *modelledNode) { idle(n); n.failOver(time.Second) }, true},
+		"as rows of level 4": {overload{level: 4}, func(n *modelledNode) {
+			idle(n)
+			n.level = fsm.MaxLevel
+			n.failOver(time.Second)
+			for n.applyNow(0, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 100}}).More {
+				n.step(0)
+			}
+		}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := c.slow().start(t, 0, 0, 0, jittered(jobs, every, 2)...)
+			c.fallBehind(n)
+			n.work(3 * jobs) // this checks the order of each lease
+			if hasRows := n.readyRows.Load() > jobs/4; hasRows != c.hasRows || n.maxLateness < every/2 {
+				t.Errorf("%d jobs became ready rows, and the latest was %v late", n.readyRows.Load(), n.maxLateness)
+			}
+		})
+	}
+}
+
+func TestAfterAnOutageNoJobIsMuchLaterThanTheOutage(t *testing.T) {
+	const every, outage = 20 * time.Second, 10 * time.Second
+	const jobs = slowCapacity / 3 * int(every/time.Second) // a recurring job takes more key writes
+	for name, interrupt := range map[string]func(*modelledNode){
+		"of the workers": func(n *modelledNode) { n.idle(outage) },
+		"of the leader":  func(n *modelledNode) { n.failOver(outage) },
+	} {
+		n := overload{}.slow().start(t, 0, 0, 0, jittered(jobs, every, 10)...)
+		n.idle(time.Second)
+		began := n.clock
+		interrupt(n)
+		withRecovery := n.clock.Sub(began)
+		n.workUntil(2 * every)
+		if n.maxLateness < outage || n.maxLateness > withRecovery*5/4 || n.lateness > promptly {
+			t.Errorf("after an outage %s of %v, the latest job was %v late, and the last %v", name, withRecovery, n.maxLateness, n.lateness)
+		}
+	}
+}
+
 func TestOverloadDoesNotDelayLeaseExpiries(t *testing.T) {
 	const lease = 3 * time.Second
 	n := overload{}.slow().start(t, 10*slowCapacity, 0, 0, job{id: "abandoned", tenant: "small", queue: "q0", in: -time.Second})

@@ -28,7 +28,7 @@ func (d *Dispatcher) PlanEntries(next map[uint32][]*storagev1.Command) (sleep ti
 func (d *Dispatcher) notify() {
 	d.mu.Lock()
 	hints, changed := d.polls.TakeNotifications()
-	starved := d.ready.TakeStarved()
+	starved := d.ready.Limiter.TakeStarved()
 	for _, h := range hints {
 		d.counts.Hints += uint64(len(h.Queues))
 	}

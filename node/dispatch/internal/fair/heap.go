@@ -1,18 +1,16 @@
 package fair
 
-import (
-	"bytes"
-	"container/heap"
-)
-
-// Slot holds an entry's sort key and its index in a Heap, which is -1 while it is not in the heap. The cached
+// Slot holds an entry's sort key as of its last update, and its index in a Heap, which is -1 while it is not in the heap. The
 // epoch may lag behind the account's.
 type Slot struct {
 	Account *Account
 	epoch   uint64
-	// nominal caches the nominal time of the entry's next key as of the last update. It decides most comparisons.
-	nominal int64
+	next    Position
 	at      int
+}
+
+func (p *Slot) before(other *Slot) bool {
+	return p.epoch < other.epoch || p.epoch == other.epoch && p.next.Before(&other.next)
 }
 
 // NewSlot returns the slot of an entry that is not in a heap.
@@ -23,25 +21,25 @@ func (p *Slot) IsOffered() bool { return p.at >= 0 }
 
 func (p *Slot) slot() *Slot { return p }
 
-// Position orders executions whose classes are tied: by nominal time, and then by ready key.
+// Position orders executions whose classes are tied: by due time, and then by the key prefix of their flows.
 type Position struct {
-	Key       []byte
-	NominalMS int64
+	Flow  string
+	DueMS int64
 }
 
 // Before reports whether p goes first.
 func (p *Position) Before(other *Position) bool {
-	return p.NominalMS < other.NominalMS || p.NominalMS == other.NominalMS && bytes.Compare(p.Key, other.Key) < 0
+	return p.DueMS < other.DueMS || p.DueMS == other.DueMS && p.Flow < other.Flow
 }
 
 // Entry is an element of a Heap: a tenant or a flow. It embeds a Slot.
 type Entry interface {
 	slot() *Slot
-	// Oldest returns the entry's next key.
+	// Oldest returns the position of the entry's next execution.
 	Oldest() *Position
 }
 
-// Heap orders entries by epoch and then by the nominal time of their next key. Picks in other shards raise epochs
+// Heap orders entries by epoch and then by the due time of their next execution. Picks in other shards raise epochs
 // without updating this heap, so use First to read the top.
 type Heap[T Entry] []T
 
@@ -50,58 +48,70 @@ func (h *Heap[T]) Update(e T, empty bool) {
 	p := e.slot()
 	switch {
 	case empty && p.at >= 0:
-		heap.Remove(h, p.at)
+		h.remove(p)
 		p.Account.leave()
 	case !empty && p.at < 0:
 		p.Account.enter()
-		p.epoch, p.nominal = p.Account.Epoch(), e.Oldest().NominalMS
-		heap.Push(h, e)
+		p.epoch, p.next, p.at = p.Account.Epoch(), *e.Oldest(), len(*h)
+		*h = append(*h, e)
+		h.fix(p)
 	case !empty:
-		p.epoch, p.nominal = p.Account.Epoch(), e.Oldest().NominalMS
-		heap.Fix(h, p.at)
+		if epoch, next := p.Account.Epoch(), e.Oldest(); epoch != p.epoch || *next != p.next {
+			p.epoch, p.next = epoch, *next
+			h.fix(p)
+		}
 	}
 }
 
 // First returns the entry to pick next. The heap must not be empty.
-func (h *Heap[T]) First() T {
+func (h Heap[T]) First() T {
 	for {
-		e := (*h)[0]
-		p := e.slot()
-		if epoch := p.Account.Epoch(); p.epoch != epoch {
-			p.epoch = epoch
-			heap.Fix(h, 0)
-			continue
+		p := h[0].slot()
+		epoch := p.Account.Epoch()
+		if p.epoch == epoch {
+			return h[0]
 		}
-		return e
+		p.epoch = epoch
+		h.fix(p)
 	}
 }
 
-func (h Heap[T]) Len() int { return len(h) }
-func (h Heap[T]) Less(i, j int) bool {
-	a, b := h[i].slot(), h[j].slot()
-	if a.epoch != b.epoch {
-		return a.epoch < b.epoch
-	}
-	if a.nominal != b.nominal {
-		return a.nominal < b.nominal
-	}
-	return h[i].Oldest().Before(h[j].Oldest())
-}
-func (h Heap[T]) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].slot().at, h[j].slot().at = i, j
-}
-func (h *Heap[T]) Push(x any) {
-	e := x.(T)
-	e.slot().at = len(*h)
-	*h = append(*h, e)
-}
-func (h *Heap[T]) Pop() any {
+func (h *Heap[T]) remove(p *Slot) {
 	var none T
-	old := *h
-	e := old[len(old)-1]
-	old[len(old)-1] = none
-	*h = old[:len(old)-1]
-	e.slot().at = -1
-	return e
+	n := len(*h) - 1
+	last := (*h)[n]
+	(*h)[p.at] = last
+	(*h)[n], *h = none, (*h)[:n]
+	if moved := last.slot(); moved != p {
+		moved.at = p.at
+		h.fix(moved)
+	}
+	p.at = -1
+}
+
+// fix moves an entry to its position. Every pick does so twice, and container/heap would take several times as long.
+func (h Heap[T]) fix(p *Slot) {
+	e := h[p.at]
+	for p.at > 0 {
+		parent := h[(p.at-1)/2].slot()
+		if !p.before(parent) {
+			break
+		}
+		h[p.at] = h[parent.at]
+		p.at, parent.at = parent.at, p.at
+	}
+	for left := 2*p.at + 1; left < len(h); left = 2*p.at + 1 {
+		child := h[left].slot()
+		if left+1 < len(h) {
+			if right := h[left+1].slot(); right.before(child) {
+				child = right
+			}
+		}
+		if !child.before(p) {
+			break
+		}
+		h[p.at] = h[child.at]
+		p.at, child.at = child.at, p.at
+	}
+	h[p.at] = e
 }

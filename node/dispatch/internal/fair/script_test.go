@@ -22,7 +22,7 @@ func TestScripts(t *testing.T) {
 				order.SetWeights(Shares{Strict: true, FloorEvery: uint32(num("floor-every"))}, nil)
 			case "join":
 				name, rank := d.CmdArgs[0].Key, Ranks-1-num("priority")
-				tenants[rank].Update(&tenant{NewSlot(order.Account(rank).Child(name, uint32(num("weight")))), Position{Key: []byte(name)}}, false)
+				tenants[rank].Update(&tenant{NewSlot(order.Account(rank).Child(name, uint32(num("weight")))), Position{Flow: name}}, false)
 				order.Change(mask, mask|1<<rank)
 				mask |= 1 << rank
 			case "pick":
@@ -31,7 +31,7 @@ func TestScripts(t *testing.T) {
 					first := tenants[rank].First()
 					order.Charge(rank)
 					first.Account.Charge()
-					out = append(out, string(first.next.Key))
+					out = append(out, first.next.Flow)
 				}
 			default:
 				d.Fatalf(t, "unknown command")

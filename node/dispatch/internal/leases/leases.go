@@ -138,6 +138,10 @@ func (sh *Shard) End(ref *fsm.LeaseRef) {
 		delete(sh.shared, claimID)
 		return
 	}
+	if at == 0 { // leases mostly end in the order in which they were granted
+		sh.claims[claimID] = list[1:]
+		return
+	}
 	sh.claims[claimID] = slices.Delete(list, at, at+1)
 }
 

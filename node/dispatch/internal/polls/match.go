@@ -14,12 +14,12 @@ const (
 	// sliceLimit is the most executions that a poll picks from one shard before the other shards are considered.
 	sliceLimit = 250
 	// slicesPerPoll is the most slices into which alternating between queues divides a poll, unless a queue is catching up.
-	slicesPerPoll = 4
+	slicesPerPoll = 8
 )
 
 // Rounds collects the picks of a plan, and keeps ready.Shard.Access up to date.
 type Rounds interface {
-	// Take is ready.Index.Take for the poll's claim in the round of the slice's shard.
+	// Take is ready.Picker.Take for the poll's claim in the round of the slice's shard.
 	Take(p *Poll, s ready.Slice, most, freeBytes int) (n, size int)
 	// HasOpenShard reports whether any shard can take more picks.
 	HasOpenShard() bool

@@ -24,7 +24,7 @@ func TestScripts(t *testing.T) {
 		now, jobs := time.Unix(1000, 0), 0
 		index := ready.New(ready.Config{MaxReady: 1000})
 		sh := index.AddShard(0, timers.NewIndex(0, now), permits.NewShard())
-		index.AddDiscovered(sh, nil)
+		sh.AddDiscovered(nil)
 		sh.Access.IsOpen = true
 		table := New(index, leases.New(func(string, string) uint32 { return 0 }, func() {}), func() {})
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -39,7 +39,7 @@ func TestScripts(t *testing.T) {
 				for range num("n") {
 					jobs++
 					key := fsm.ReadyKey(&storagev1.Execution{JobId: fmt.Sprint(jobs), Template: &storagev1.Template{Queue: "q"}})
-					index.Add(sh, fsm.ReadyRef{Key: key, Queue: "q", LeaseBytes: num("bytes")})
+					sh.Add(&fsm.ReadyRef{Key: key, Queue: "q", LeaseBytes: num("bytes")})
 				}
 			case "plan":
 				now = now.Add(time.Duration(num("after-ms")) * time.Millisecond)
@@ -74,7 +74,7 @@ type recorder struct {
 func (*recorder) HasOpenShard() bool { return true }
 
 func (r *recorder) Take(p *Poll, s ready.Slice, most, freeBytes int) (n, size int) {
-	n, size = r.index.Take(new(ready.Claim), &s, most, freeBytes)
+	n, size = r.index.Picker.Take(new(ready.Claim), &s, most, freeBytes)
 	r.claims = append(r.claims, fmt.Sprint(p.Request.ClaimID, "=", n))
 	return n, size
 }

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 )
 
 const (
@@ -14,8 +17,9 @@ const (
 	minShardDepth = 65_536
 	// censusStep is the most rows that one step of a census reads.
 	censusStep = 2048
-	// recentLimit bounds the rows and changes that recentRows records.
-	recentLimit = 8 * censusStep
+	// recentLimit bounds the rows and changes that the recentRows of all shards record. Each may record at least minRecent.
+	recentLimit = 32 * censusStep
+	minRecent   = 2 * censusStep
 )
 
 // census counts the ready rows that a takeover found, for statistics and the demand for permits. Only its first step precedes
@@ -41,20 +45,30 @@ func (c *census) defers(key []byte, exists bool) bool {
 }
 
 // recentRows records which rows are counted in the range of a census's latest steps. An entry's rows are visible before its effects are
-// reported, so a step can count a change that is reported after the step has ended.
+// reported, so a step can count a change that is reported after the step has ended. A shard has one entry in flight, so that concerns only
+// the next entry that is reported.
 type recentRows struct {
 	from, end []byte
-	counted   map[string]bool
-	// left is the number of further rows and changes to record.
-	left int
+	// counted is indexed by a hash of the row's key. A collision could only make a statistic wrong by one.
+	counted map[uint64]bool
+	// left is the number of further rows and changes to record, and entries that of the entries reported since the last step.
+	left, entries int
 }
 
-// extend adds a step's range. It forgets the earlier steps once they have used half of recentLimit.
-func (r *recentRows) extend(c *Count) {
-	if r.left < recentLimit/2 {
-		*r = recentRows{from: c.from, counted: map[string]bool{}, left: recentLimit}
+// extend adds a step's range. It forgets the earlier steps once they have used half of limit.
+func (r *recentRows) extend(c *scan.Count, limit int) {
+	if r.left < limit/2 {
+		*r = recentRows{from: c.From, counted: map[uint64]bool{}, left: limit}
 	}
-	r.end = c.end
+	r.end, r.entries = c.End, 0
+}
+
+// countEntry is called before the effects of an entry are recorded. It frees the memory once it is no longer needed.
+func (r *recentRows) countEntry() {
+	r.entries++
+	if r.entries > 1 {
+		*r = recentRows{}
+	}
 }
 
 // record notes whether a row exists, and reports whether that was already known.
@@ -62,8 +76,9 @@ func (r *recentRows) record(key []byte, exists bool) (isKnown bool) {
 	if bytes.Compare(key, r.end) >= 0 || bytes.Compare(key, r.from) < 0 {
 		return false
 	}
-	isKnown = r.counted[string(key)] == exists
-	r.counted[string(key)] = exists
+	hash := xxhash.Sum64(key)
+	isKnown = r.counted[hash] == exists
+	r.counted[hash] = exists
 	if r.left--; r.left == 0 {
 		*r = recentRows{}
 	}
@@ -75,57 +90,40 @@ func (sh *Shard) leavesToCensus(key []byte, exists bool) bool {
 	return sh.census.defers(key, exists) || sh.recent.record(key, exists)
 }
 
-// count adds n executions of a flow to the level's depth and to the shard's tally.
+// count adds n ready rows of a flow to the level's depth and to the shard's tally.
 func (lvl *Level) count(tenant, key string, n int64) {
 	lvl.depth = max(0, lvl.depth+n)
 	lvl.sq.shard.waiting.Add(lvl.sq.queue.name, tenant, key, n)
 }
 
-// Count is one step of a census.
-type Count struct {
-	from, end []byte
-	keys      [][]byte
-	more      bool
-}
-
-// BeginCount starts the next step of the shard's census. It returns nil if there is none.
-func (sh *Shard) BeginCount() *Count {
+// BeginCount starts the next step of the shard's census, which the caller reads without the lock. It returns nil if there is none.
+func (sh *Shard) BeginCount() *scan.Count {
 	if sh.census == nil || sh.dropped {
 		return nil
 	}
 	sh.census.changed = map[string]bool{}
-	return &Count{from: sh.census.from, end: []byte{fsm.KindReady + 1}}
-}
-
-// Read reads the step's keys.
-func (c *Count) Read(rows fsm.Reader) {
-	rows.Scan(c.from, c.end, func(key, _ []byte) bool {
-		if c.more = len(c.keys) == censusStep; c.more {
-			c.end = bytes.Clone(key)
-		} else {
-			c.keys = append(c.keys, bytes.Clone(key))
-		}
-		return !c.more
-	})
+	return &scan.Count{From: sh.census.from, Limit: censusStep}
 }
 
 // EndCount counts the step's keys, and reports whether the census needs another step.
-func (ix *Index) EndCount(sh *Shard, c *Count) (more bool, err error) {
-	sh.census.counted += len(c.keys)
-	sh.recent.extend(c)
-	err = sh.addReadyKeys(sh.census.endStep(c.keys, c.end, sh))
-	if more = c.more && sh.census.counted < max(minShardDepth, depthLimit/max(1, len(ix.shards))); !more {
-		sh.census, sh.undercounted = nil, c.more
+func (sh *Shard) EndCount(c *scan.Count) (more bool, err error) {
+	shards := max(1, len(sh.ix.shards))
+	sh.census.counted += len(c.Keys)
+	sh.recent.extend(c, max(minRecent, recentLimit/shards))
+	err = sh.addReadyKeys(sh.census.endStep(c.Keys, c.End, sh))
+	more = c.More && sh.census.counted < max(minShardDepth, depthLimit/shards)
+	if !more {
+		sh.census, sh.undercounted = nil, c.More
 	}
 	return more, err
 }
 
 // endStep moves the census to end, and returns the keys that the step read, corrected for the changes meanwhile. The picks of the
-// round in flight are included even if their rows are gone, because its result will subtract them. Due jobs were counted by Admit.
+// round in flight are included even if their rows are gone, because its result will subtract them. Due jobs are counted by SyncDue.
 func (c *census) endStep(keys [][]byte, end []byte, sh *Shard) [][]byte {
 	for _, claim := range sh.claims {
 		for i := range claim.picks {
-			if t := &claim.picks[i]; t.timer == nil && !sh.timers.HasDue(t.Key) {
+			if t := &claim.picks[i]; !t.isTimer() {
 				c.defers(t.Key, true)
 			}
 		}
@@ -150,11 +148,11 @@ func (sh *Shard) addReadyKeys(keys [][]byte) error {
 		if err != nil {
 			return err
 		}
-		n, flow := 1, keys[0][:flowLen(&ref)]
+		n, flow := 1, keys[0][:scan.PrefixLen(&ref)]
 		for n < len(keys) && bytes.HasPrefix(keys[n], flow) {
 			n++
 		}
-		if lvl := sh.levelOf(&ref); lvl != nil {
+		if lvl := sh.levelOf(ref.Queue, rankOf(ref.Priority)); lvl != nil {
 			lvl.count(ref.Tenant, ref.FairnessKey, int64(n))
 			for _, key := range keys[:n] {
 				sh.recent.record(key, true)

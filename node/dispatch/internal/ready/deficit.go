@@ -19,10 +19,10 @@ import (
 const overduePicks = 8
 
 // addQueueDeficits marks, in the wants for a queue's limit, the shards that have a deficit or are passed over.
-func (ix *Index) addQueueDeficits(q *Queue, wants []permits.Want) {
+func (lm *Limiter) addQueueDeficits(q *Queue, wants []permits.Want) {
 	var waiting []*shardQueue
 	var waits uint16
-	for _, sh := range ix.shards {
+	for _, sh := range lm.ix.shards {
 		if sq := sh.queues[q.name]; sh.serving && sq != nil && sq.has != 0 {
 			waiting, waits = append(waiting, sq), waits|sq.has
 		}
@@ -47,7 +47,7 @@ func (ix *Index) addQueueDeficits(q *Queue, wants []permits.Want) {
 		w.PassedOver, w.OwedConcurrency = hasShard(passed, w.Shard), hasShard(inDeficit, w.Shard)
 		w.OwedParts = w.OwedConcurrency && lacksRate
 	}
-	permits.AdjustAges(wants, q.timeSlice.LastEnd(q.order.Picks(), ix.cfg.NowMS()), priorities-1-rank)
+	permits.AdjustAges(wants, q.timeSlice.LastEnd(q.order.Picks(), lm.cfg.NowMS()), priorities-1-rank)
 }
 
 func hasShard(all []*shardQueue, shard uint32) bool {
@@ -96,9 +96,9 @@ type tenantInLevel struct {
 
 // addTenantDeficits is the equivalent of addQueueDeficits for a tenant's rate. Each of the tenant's queues that has
 // workers marks the shards that hold its next pick, so that no queue keeps the rate from another queue's shards.
-func (ix *Index) addTenantDeficits(tenant string, wants []permits.Want) {
-	now, waiting := ix.cfg.Clock(), map[*Queue][]tenantInLevel{}
-	for _, sh := range ix.shards {
+func (lm *Limiter) addTenantDeficits(tenant string, wants []permits.Want) {
+	now, waiting := lm.cfg.Clock(), map[*Queue][]tenantInLevel{}
+	for _, sh := range lm.ix.shards {
 		for t, lvl := range sh.throttled.rated[tenant] {
 			if q := lvl.sq.queue; sh.serving && len(t.offers) > 0 && q.workers.HasWorkers(now) {
 				waiting[q] = append(waiting[q], tenantInLevel{t, lvl})
@@ -107,7 +107,7 @@ func (ix *Index) addTenantDeficits(tenant string, wants []permits.Want) {
 	}
 	inDeficit := map[uint32]bool{}
 	for q, levels := range waiting {
-		for _, t := range ix.nextForTenant(q, levels) {
+		for _, t := range lm.nextForTenant(q, levels) {
 			inDeficit[t.level.sq.shard.id] = true
 		}
 	}
@@ -122,22 +122,22 @@ func (ix *Index) addTenantDeficits(tenant string, wants []permits.Want) {
 // nextForTenant returns the levels of the tenant's next priority, narrowed to those with a key in deficit if there are
 // any. If that priority has left the rate unused while other tenants had many picks, it returns all the tenant's levels
 // for timing.UnsteeredMS, so that the other priorities are not blocked as well.
-func (ix *Index) nextForTenant(q *Queue, waiting []tenantInLevel) []tenantInLevel {
+func (lm *Limiter) nextForTenant(q *Queue, waiting []tenantInLevel) []tenantInLevel {
 	var waits uint16
 	for _, t := range waiting {
 		waits |= 1 << t.level.rank
 	}
-	own, nowMS := q.order.OfTenant(waiting[0].name), ix.cfg.NowMS()
+	own, nowMS := q.order.OfTenant(waiting[0].name), lm.cfg.NowMS()
 	rank := own.Next(waits)
 	next := filter(waiting, func(t tenantInLevel) bool { return t.level.rank == rank })
-	spares := func(t tenantInLevel) bool { return t.IsOffered() && !ix.atLimit(t.throttledMS) }
+	spares := func(t tenantInLevel) bool { return t.IsOffered() && !lm.atLimit(t.throttledMS) }
 	if q.order.Picks()-own.QueuePick >= overduePicks && slices.ContainsFunc(next, spares) {
 		own.UnsteeredUntilMS = nowMS + timing.UnsteeredMS
 	}
 	if nowMS < own.UnsteeredUntilMS {
 		return waiting
 	}
-	if overdue := filter(next, ix.keyHasDeficit); len(overdue) > 0 {
+	if overdue := filter(next, lm.keyHasDeficit); len(overdue) > 0 {
 		return overdue
 	}
 	return next
@@ -145,9 +145,9 @@ func (ix *Index) nextForTenant(q *Queue, waiting []tenantInLevel) []tenantInLeve
 
 // keyHasDeficit reports whether a tenant's next key has a deficit. A key that is throttled by its own limit loses its
 // missed picks at each start, so it counts as soon as it is next.
-func (ix *Index) keyHasDeficit(t tenantInLevel) bool {
+func (lm *Limiter) keyHasDeficit(t tenantInLevel) bool {
 	next := t.offers.First()
-	return t.hasOverdueKey() || !t.unloaded.some && ix.atLimit(next.throttledMS) && !next.Account.IsAhead()
+	return t.hasOverdueKey() || !t.unloaded.some && lm.atLimit(next.throttledMS) && !next.Account.IsAhead()
 }
 
 func filter[T any](all []T, keep func(T) bool) []T {

@@ -11,9 +11,9 @@ import (
 )
 
 // Wants returns every shard's demand for each limit that throttles at least one of them.
-func (ix *Index) Wants(now time.Time) (wants []permits.Want) {
+func (lm *Limiter) Wants(now time.Time) (wants []permits.Want) {
 	starved := map[permits.Name]bool{}
-	for _, sh := range ix.shards {
+	for _, sh := range lm.ix.shards {
 		for sq := range sh.throttled.queues {
 			if q := sq.queue; sq.has != 0 && (q.workers.HasWorkers(now) || now.Sub(q.throttledAt) < timing.UnattendedFor) {
 				starved[permits.Queue(q.name)] = true
@@ -25,21 +25,21 @@ func (ix *Index) Wants(now time.Time) (wants []permits.Want) {
 			}
 		}
 	}
-	tenants := make([]map[string]int64, len(ix.shards))
+	tenants := make([]map[string]int64, len(lm.ix.shards))
 	for name := range starved {
 		first := len(wants)
-		for i, sh := range ix.shards {
+		for i, sh := range lm.ix.shards {
 			if sh.permits.Limits(name) != nil && sh.serving {
 				if name.Of == storagev1.LimitOf_LIMIT_OF_TENANT && tenants[i] == nil {
-					tenants[i] = ix.waitingTenants(sh, starved)
+					tenants[i] = lm.waitingTenants(sh, starved)
 				}
 				wants = append(wants, sh.demand(name, tenants[i]))
 			}
 		}
 		if name.Of == storagev1.LimitOf_LIMIT_OF_TENANT {
-			ix.addTenantDeficits(name.Name, wants[first:])
-		} else if q := ix.queues[name.Name]; q != nil {
-			ix.addQueueDeficits(q, wants[first:])
+			lm.addTenantDeficits(name.Name, wants[first:])
+		} else if q := lm.ix.queues[name.Name]; q != nil {
+			lm.addQueueDeficits(q, wants[first:])
 		}
 	}
 	return wants
@@ -57,31 +57,31 @@ func (sh *Shard) demand(name permits.Name, tenants map[string]int64) permits.Wan
 	} else if sq := sh.queues[name.Name]; sq != nil {
 		for lvl := range sq.allLevels {
 			if len(lvl.offers) > 0 {
-				waiting += max(lvl.depth, int64(lvl.items))
-				oldestMS = min(oldestMS, lvl.offers.First().offers.First().Oldest().NominalMS)
+				waiting += max(lvl.depth, int64(lvl.executions))
+				oldestMS = min(oldestMS, lvl.offers.First().offers.First().Oldest().DueMS)
 			}
 		}
 	}
 	return sh.permits.Want(sh.id, name, waiting, oldestMS)
 }
 
-// waitingTenants returns the nominal time of the next execution of each starved tenant that could use rate in the
+// waitingTenants returns the due time of the next execution of each starved tenant that could use rate in the
 // shard, whether it is throttled there or only waiting to be picked.
-func (ix *Index) waitingTenants(sh *Shard, starved map[permits.Name]bool) map[string]int64 {
+func (lm *Limiter) waitingTenants(sh *Shard, starved map[permits.Name]bool) map[string]int64 {
 	waiting := map[string]int64{}
 	for t := range sh.throttled.tenants {
 		if len(t.offers) > 0 {
-			keepLeast(waiting, t.name, t.offers.First().Oldest().NominalMS)
+			keepLeast(waiting, t.name, t.offers.First().Oldest().DueMS)
 		}
 	}
 	for _, sq := range sh.queues {
-		if !ix.couldStart(sq) {
+		if !lm.couldStart(sq) {
 			continue
 		}
 		for lvl := range sq.allLevels {
 			for _, t := range lvl.offers {
 				if starved[permits.Tenant(t.name)] {
-					keepLeast(waiting, t.name, t.Oldest().NominalMS)
+					keepLeast(waiting, t.name, t.Oldest().DueMS)
 				}
 			}
 		}
@@ -108,12 +108,12 @@ func (sh *Shard) waitsForQueue(tenant string) bool {
 }
 
 // couldStart reports whether a shardQueue has both workers and unused permits.
-func (ix *Index) couldStart(sq *shardQueue) bool {
+func (lm *Limiter) couldStart(sq *shardQueue) bool {
 	name := permits.Queue(sq.queue.name)
 	if l := sq.shard.permits.Limits(name); l != nil {
-		if left, _ := sq.shard.permits.Available(name, l, ix.cfg.NowMS()); left <= 0 {
+		if left, _ := sq.shard.permits.Available(name, l, lm.cfg.NowMS()); left <= 0 {
 			return false
 		}
 	}
-	return sq.queue.workers.HasWorkers(ix.cfg.Clock())
+	return sq.queue.workers.HasWorkers(lm.cfg.Clock())
 }

@@ -1,61 +1,61 @@
 package ready
 
 import (
-	"bytes"
-
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
-// admitChunk is the most timers of a shard that enter the index in one critical section.
-const admitChunk = 2048
+const (
+	// admitChunk is the most timers of a shard that become due in one critical section.
+	admitChunk = 2048
+	// maxUntallied bounds the flows whose changes are not in Shard.waiting yet.
+	maxUntallied = 2048
+)
 
-// Admit offers the next jobs that have fallen due, under the ready keys that they would get.
-func (ix *Index) Admit(sh *Shard) {
-	for n := 0; n < admitChunk && sh.timers.Arrived() != nil; n++ {
-		t := sh.timers.Arrived()
-		if t.ReadyKey == nil {
-			sh.timers.Admit(t, false)
-			continue
+// Admit offers the next jobs that have fallen due.
+func (sh *Shard) Admit() {
+	sh.timers.Admit(admitChunk, sh.settings.mayPause)
+	sh.SyncDue()
+}
+
+// SyncDue must be called after due timers have been added or removed, before the lock is released or anything is picked.
+func (sh *Shard) SyncDue() {
+	sh.timers.Changes(func(due *timers.Flow, added int, isFirstChanged bool) {
+		lvl := sh.levelFor(due.Queue, due.Rank)
+		lvl.dueJobs += added
+		lvl.depth = max(0, lvl.depth+int64(added))
+		lvl.countExecutions(added)
+		if isFirstChanged {
+			lvl.updateDue(due)
 		}
-		ref := sh.refOf(t)
-		sh.timers.Admit(t, !sh.settings.mayPause(&ref, t.Kind()))
-		lvl, e := ix.levelFor(sh, ref.Queue, ref.Priority), entryOf(&ref)
-		lvl.count(ref.Tenant, ref.FairnessKey, 1)
-		e.timer = t
-		ix.insert(lvl, e)
+		lvl.dropIfEmpty()
+	})
+	if sh.timers.Untallied() > maxUntallied {
+		sh.tally()
 	}
 }
 
-// refOf is t.Ref, but allocates no names for consecutive timers of one flow.
-func (sh *Shard) refOf(t *timers.Timer) fsm.ReadyRef {
-	ref := &sh.lastDue
-	if n := flowLen(ref); ref.Key != nil && bytes.HasPrefix(t.ReadyKey, ref.Key[:n]) {
-		ref.Key, ref.NominalMS, ref.LeaseBytes, ref.UnblockedMS = t.ReadyKey, nominalOf(t.ReadyKey, n), int(t.LeaseBytes), t.UnblockedMS()
-	} else {
-		*ref = t.Ref()
-	}
-	return *ref
+// tally returns the shard's counts by tenant and key, after adding the latest changes to its due timers.
+func (sh *Shard) tally() *tally.Backlog {
+	sh.timers.Tally(func(f *timers.Flow, added int) { sh.waiting.Add(f.Queue, f.Tenant, f.FairnessKey, int64(added)) })
+	return &sh.waiting
 }
 
-// RemoveDue withdraws the job of a timer that has left the due set, if it has one.
-func (ix *Index) RemoveDue(sh *Shard, t *timers.Timer) {
-	if t.ReadyKey != nil {
-		ref := sh.refOf(t)
-		if lvl := sh.levelOf(&ref); lvl != nil {
-			lvl.count(ref.Tenant, ref.FairnessKey, -1)
-			ix.remove(lvl, &ref)
+// updateDue offers the due timers of a flow, or leaves them for a later load to find.
+func (lvl *Level) updateDue(due *timers.Flow) {
+	f := lvl.flows[due.Prefix]
+	if f == nil {
+		if due.Len() == 0 || lvl.skipIfPaused(due.Tenant) {
+			return
+		}
+		if f = lvl.admitFlow(due.Tenant, due.Prefix); f == nil {
+			lvl.load.noteSkippedFlow(due.Prefix)
+			return
 		}
 	}
-}
-
-// Spilled records that a job of the due set is now a ready row. It keeps its position.
-func (sh *Shard) Spilled(ref *fsm.ReadyRef) {
-	if sh.leavesToCensus(ref.Key, true) {
-		if lvl := sh.levelOf(ref); lvl != nil {
-			lvl.count(ref.Tenant, ref.FairnessKey, -1)
-		}
-	}
+	f.due = due
+	lvl.updateFlow(f)
 }
 
 // PicksTimers reports whether the shard's claims can name timers.
@@ -63,18 +63,14 @@ func (sh *Shard) PicksTimers() bool { return sh.settings.level >= fsm.TimerPickL
 
 // mayPause reports whether a pause could apply to a due job. Its timer must then fire, because that is how a recurring job comes under the
 // pause's catch-up policy.
-func (s *Settings) mayPause(ref *fsm.ReadyRef, kind fsm.TimerKind) bool {
-	return s.pausedQueues[ref.Queue] || s.pausedTenants[ref.Tenant] ||
-		kind == fsm.TimerRecurring && (s.ruleTenants[""] || s.ruleTenants[ref.Tenant])
+func (s *Settings) mayPause(f *timers.Flow, kind fsm.TimerKind) bool {
+	return s.pausedQueues[f.Queue] || s.pausedTenants[f.Tenant] ||
+		kind == fsm.TimerRecurring && (s.ruleTenants[""] || s.ruleTenants[f.Tenant])
 }
 
 // firePaused must be called after a shard's pauses change.
 func (sh *Shard) firePaused() {
-	sh.timers.Expedite(func(t *timers.Timer) bool {
-		if t.Kind() != fsm.TimerRecurring {
-			return false
-		}
-		ref := t.Ref()
-		return sh.settings.mayPause(&ref, t.Kind())
+	sh.timers.Expedite(func(f *timers.Flow, kind fsm.TimerKind) bool {
+		return kind == fsm.TimerRecurring && sh.settings.mayPause(f, kind)
 	})
 }

@@ -2,7 +2,6 @@ package ready
 
 import (
 	"fmt"
-	"sync"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -21,7 +20,7 @@ func (m *model) addOf(tenant, key string) fsm.ReadyRef {
 		m.t.Fatal(err)
 	}
 	m.rows[string(ref.Key)] = true
-	m.ix.Add(m.sh, ref)
+	m.sh.Add(&ref)
 	return ref
 }
 
@@ -30,9 +29,9 @@ func TestAThrottledTenantWithoutFlowsIsRemovedOnce(t *testing.T) {
 	m := newModel(t, 0)
 	m.sh.permits.Load(permits.Read(m, map[permits.Name]*storagev1.Limits{permits.Tenant("t"): {Era: 1, Concurrency: 1}}))
 	m.addOf("t", "k")
-	b := m.ix.levelFor(m.sh, "q", 0)
-	m.ix.evictBlocked(b, b.tenants["t"].offers.First())
-	m.ix.resetLevel(b)
+	b := m.sh.levelFor("q", rankOf(0))
+	b.evictBlocked(b.tenants["t"].offers.First())
+	b.reset()
 	m.rest()
 	if n := len(m.sh.throttled.tenants); n != 1 {
 		t.Errorf("%d tenants are held back, of one", n)
@@ -45,13 +44,13 @@ func TestATenantEvictedForItsOwnFlowKeepsItsRows(t *testing.T) {
 	for range 30 {
 		m.addOf("t", "k")
 	}
-	b := m.ix.levelFor(m.sh, "q", 0)
+	b := m.sh.levelFor("q", rankOf(0))
 	m.flying = append(m.flying, m.take(b.sq, windowQuota))
 	for i := 0; m.ix.budget.used < m.ix.cfg.MaxReady/4*3; i++ {
 		m.addOf(fmt.Sprint("a", i%4), "k")
 	}
 	m.addOf("b", "k")
-	m.ix.markUnloaded(b, "z", nil)
+	b.markUnloaded("z", "")
 	m.addOf("t", "new")
 	m.check("making room")
 	m.drain()
@@ -62,9 +61,9 @@ func TestRemovingAFlowWakesTheLoader(t *testing.T) {
 	m := newModel(t, 0)
 	ref := m.addOf("t", "k")
 	m.ix.budget.used = m.ix.cfg.MaxReady - 1
-	m.ix.markUnloaded(m.ix.levelFor(m.sh, "other", 0), "t", nil)
+	m.sh.levelFor("other", rankOf(0)).markUnloaded("t", "")
 	m.loaderWoken = false
-	m.ix.Remove(m.sh, ref.Key)
+	m.sh.remove(ref.Key)
 	if m.ix.budget.full() || !m.loaderWoken {
 		t.Errorf("the loader sleeps; full: %v", m.ix.budget.full())
 	}
@@ -76,14 +75,14 @@ func TestALoadLeavesNothingMissed(t *testing.T) {
 	for range 40 {
 		m.addOf("t", "k")
 	}
-	b := m.ix.levelFor(m.sh, "q", 0)
+	b := m.sh.levelFor("q", rankOf(0))
 	m.flying = append(m.flying, m.take(b.sq, 30))
 	for i := range 10 {
 		m.addOf("t", fmt.Sprint("z", i))
 	}
 	m.quiet = true
-	if err := m.loadLevel(b); err != nil || len(b.missed.list) > 0 {
-		t.Errorf("%d keys are kept; error %v", len(b.missed.list), err)
+	if err := m.loadLevel(b); err != nil || b.isLoading() {
+		t.Errorf("the level keeps the load: %t; error %v", b.isLoading(), err)
 	}
 }
 
@@ -95,18 +94,18 @@ func TestPassedOverDuringALoad(t *testing.T) {
 	m.add(read)
 	b := m.sh.queues["q"].levels[rankOf(0)]
 	b.unloaded.add(b.prefix, false) // as after another flow was forgotten while memory was crowded
-	m.ix.scheduleLoad(b)
-	s, _ := m.ix.BeginScan(b)
+	m.ix.Loader.schedule(b)
+	load := m.ix.Loader.Begin(b)
 	snapshot := &model{t: t, random: m.random, quiet: true, rows: map[string]bool{string(read.Key): true}}
 	m.add(late) // after the snapshot
 	c := m.take(m.sh.queues["q"], 2)
-	if err := s.Read(snapshot, new(sync.Mutex)); err != nil {
+	if err := load.Scan.Read(snapshot); err != nil {
 		t.Fatal(err)
 	}
 	delete(m.rows, string(read.Key))
-	m.ix.Claimed(c, []*storagev1.Execution{executionAt(t, read.Key)})
+	m.ix.Picker.Claimed(c, []*storagev1.Execution{executionAt(t, read.Key)})
 	m.check("the claim")
-	m.ix.EndScan(s)
+	m.ix.Loader.End(load)
 	m.check("the load")
 }
 
@@ -114,7 +113,7 @@ func TestPassedOverDuringALoad(t *testing.T) {
 func TestALoadAfterAStepDown(t *testing.T) {
 	m := newModel(t, 0)
 	m.add(readyRef(t, "q", "t", "", "x"))
-	m.ix.invalidateFrom(m.sh.queues["q"].levels[rankOf(0)], entryOf(new(readyRef(t, "q", "t", "", "x"))))
+	m.sh.queues["q"].levels[rankOf(0)].invalidateFrom(entryOf(new(readyRef(t, "q", "t", "", "x"))))
 	q := m.ix.Acquire("q")
 	m.ix.DropShard(m.sh)
 	m.rest()

@@ -1,25 +1,26 @@
 // Package ready caches the executions that are next in line, and picks them in fair order.
 //
-// Keys are kept in a tree of shard, queue, level, tenant and flow. A level has one priority; its rank is 0 for the highest. A flow has one
-// fairness key. Work is offered if its key is in memory and no limit throttles it.
+// They are kept in a tree of shard, queue, level, tenant and flow. A level has one priority; its rank is 0 for the highest. A flow has one
+// fairness key. It merges two lists that are sorted by due time: the first of its ready rows, and its due timers, which package timers
+// keeps. Work is offered if its flow is in memory and no limit throttles it.
 //
-// Applied entries, due timers and the loader add keys, and the planner takes them. After each change the index updates the fair-queueing
-// heaps, withdraws what a limit throttles, and schedules a load if it is running low.
+// Applied entries and due timers change the tree through a Shard. Three parts of the Index work on it:
 //
-// The caller holds the dispatcher's lock, except in ReadSettings, Discover and the Read methods, which alone read storage.
+//   - The Picker takes executions for claims.
+//   - The Loader decides which rows to read next and which to evict. Package scan reads them.
+//   - The Limiter withdraws what a limit throttles.
+//
+// The caller holds the dispatcher's lock. Only ReadSettings, which does not use the index, reads storage.
 package ready
 
 import (
 	"cmp"
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 )
 
@@ -38,71 +39,35 @@ type Config struct {
 
 // Index holds the ready executions of all shards led here.
 type Index struct {
+	Picker  Picker
+	Loader  Loader
+	Limiter Limiter
+
 	cfg Config
 	// shards is sorted by id.
 	shards []*Shard
 	queues map[string]*Queue
 	budget memoryBudget
 	// shares and weights hold the priority shares of queues and the weights of tenants that differ from the default.
-	shares     map[string]fair.Shares
-	weights    map[string]uint32
-	reserved   permits.Reservations
-	starved    bool
-	passedOver uint64
-	// toLoad lists the levels that wait for the loader, in order of arrival.
-	toLoad []*Level
-	// retiredAt is when retire last tried to free memory.
-	retiredAt time.Time
-	// stalled is set when throttled entries fill a window. movedAt is when such entries were last evicted.
-	stalled bool
-	movedAt time.Time
+	shares  map[string]fair.Shares
+	weights map[string]uint32
 }
 
 // New returns an index without shards.
 func New(cfg Config) *Index {
-	return &Index{cfg: cfg, queues: map[string]*Queue{}, budget: memoryBudget{size: cfg.MaxReady}, reserved: permits.Reservations{}}
-}
-
-// Shard is the index's state for one term as the leader of a shard.
-type Shard struct {
-	// Access is set by the planner before it picks.
-	Access Access
-
-	id        uint32
-	timers    *timers.Index
-	permits   *permits.Shard
-	settings  Settings
-	queues    map[string]*shardQueue
-	throttled throttled
-	// claims lists those in flight.
-	claims []*Claim
-	// A shard is discovered once all levels with rows have been found, serving once it is loaded, and finally dropped.
-	discovered, serving, dropped bool
-	// missed buffers the executions that become ready before it is discovered.
-	missed missed[fsm.ReadyRef]
-	// waiting counts the ready executions. census is nil unless it is still counting, and undercounted means that it stopped early.
-	waiting      tally.Backlog
-	census       *census
-	recent       recentRows
-	undercounted bool
-	// lastDue is the last timer's key that refOf has decoded.
-	lastDue fsm.ReadyRef
+	ix := &Index{cfg: cfg, queues: map[string]*Queue{}, budget: memoryBudget{size: cfg.MaxReady}}
+	ix.Limiter = Limiter{ix: ix, cfg: &ix.cfg, reserved: permits.Reservations{}}
+	ix.Picker = Picker{limiter: &ix.Limiter}
+	ix.Loader = Loader{cfg: &ix.cfg, budget: &ix.budget, levels: ix.allLevels}
+	return ix
 }
 
 // AddShard adds a shard. Loading it takes SetSettings, AddDiscovered, scans of its levels, and Serve.
 func (ix *Index) AddShard(id uint32, t *timers.Index, p *permits.Shard) *Shard {
-	sh := &Shard{id: id, timers: t, permits: p, queues: map[string]*shardQueue{}, throttled: newThrottled()}
+	sh := &Shard{ix: ix, id: id, timers: t, permits: p, queues: map[string]*shardQueue{}, throttled: newThrottled()}
 	ix.shards = append(ix.shards, sh)
 	slices.SortFunc(ix.shards, func(a, b *Shard) int { return cmp.Compare(a.id, b.id) })
 	return sh
-}
-
-// Serve marks the shard as loaded.
-func (sh *Shard) Serve() {
-	sh.serving = true
-	for _, sq := range sh.inOrder() {
-		sq.queue.workers.WorkArrived()
-	}
 }
 
 // DropShard removes a shard. Its claims in flight need no result.
@@ -111,17 +76,13 @@ func (ix *Index) DropShard(sh *Shard) {
 	ix.shards = slices.DeleteFunc(ix.shards, func(other *Shard) bool { return other == sh })
 	for _, sq := range sh.inOrder() {
 		for lvl := range sq.allLevels {
-			ix.clearLevel(lvl)
+			lvl.clear()
+			lvl.countExecutions(-lvl.executions)
 			ix.budget.levels--
 		}
-		ix.setMask(sq, 0)
+		sq.setMask(0)
 		ix.Release(sq.queue)
 	}
-}
-
-// inOrder returns the shard's queues sorted by name, for deterministic iteration.
-func (sh *Shard) inOrder() []*shardQueue {
-	return slices.SortedFunc(maps.Values(sh.queues), func(a, b *shardQueue) int { return cmp.Compare(a.queue.name, b.queue.name) })
 }
 
 // allLevels iterates over the levels of all shards in a deterministic order.
@@ -131,22 +92,6 @@ func (ix *Index) allLevels(yield func(*Level) bool) {
 			if !yield(lvl) {
 				return
 			}
-		}
-	}
-}
-
-// Levels returns the shard's levels in order.
-func (sh *Shard) Levels() (levels []*Level) {
-	for _, sq := range sh.inOrder() {
-		levels = slices.AppendSeq(levels, sq.allLevels)
-	}
-	return levels
-}
-
-func (sq *shardQueue) allLevels(yield func(*Level) bool) {
-	for _, lvl := range &sq.levels {
-		if lvl != nil && !yield(lvl) {
-			return
 		}
 	}
 }

@@ -4,21 +4,23 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
-	"sync"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// TestEveryReadyRowIsAccountedFor changes ready rows at random, also while they are being read, and checks after each
-// change that every row is a key in memory, in a claim under way, or where a load will find it.
+// TestEveryReadyRowIsAccountedFor changes ready rows and due timers at random, also while rows are being read. It checks after each
+// change that each of them is in memory, in a claim under way, or where a load will find it, and that each pick is the first of its flow.
 func TestEveryReadyRowIsAccountedFor(t *testing.T) {
 	defer func(limit int) { missedLimit = limit }(missedLimit)
 	for seed := uint64(0); seed < 300; seed += testtier.Size[uint64](7, 1) {
@@ -46,9 +48,11 @@ type model struct {
 	sh          *Shard
 	random      *rand.Rand
 	rows        map[string]bool
-	flying      []*Claim
-	next        int64
-	scanning    bool
+	// due has the ready key that each due timer would get.
+	due      map[timers.Ref]string
+	flying   []*Claim
+	next     int64
+	scanning bool
 	// quiet: rows do not change while they are read.
 	quiet bool
 	// frozen are the rows that scans within Together show.
@@ -56,7 +60,7 @@ type model struct {
 }
 
 func newModel(t testing.TB, seed uint64) *model {
-	m := &model{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 3)), rows: map[string]bool{}}
+	m := &model{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 3)), rows: map[string]bool{}, due: map[timers.Ref]string{}}
 	m.ix = New(Config{
 		MaxReady: 64 + int(seed%4)*16, NowMS: func() int64 { return 0 }, Clock: func() time.Time { return start },
 		WakePlanner: func() {}, WakeLoader: func() { m.loaderWoken = true },
@@ -69,16 +73,17 @@ var start = time.Unix(1000, 0)
 
 func (m *model) addShard(id uint32) *Shard {
 	sh := m.ix.AddShard(id, timers.NewIndex(0, start), permits.NewShard())
-	m.ix.AddDiscovered(sh, nil)
+	sh.timers.Limits = timers.Limits{Waiting: math.MaxInt32 / 1000, Urgent: math.MaxInt32}
+	sh.AddDiscovered(nil)
 	sh.Serve()
 	sh.Access.IsOpen = true
 	return sh
 }
 
 func (m *model) loadLevel(lvl *Level) (err error) {
-	if s, ok := m.ix.BeginScan(lvl); ok {
-		m.Together(func() { err = s.Read(m, new(sync.Mutex)) })
-		m.ix.EndScan(s)
+	if load := m.ix.Loader.Begin(lvl); load != nil {
+		m.Together(func() { err = load.Scan.Read(m) })
+		m.ix.Loader.End(load)
 	}
 	return err
 }
@@ -121,7 +126,7 @@ func (m *model) Scan(start, end []byte, fn func(key, value []byte) bool) {
 // loadSome lets the loader work.
 func (m *model) loadSome() {
 	for range m.random.IntN(4) {
-		lvl := m.ix.NextLoad()
+		lvl := m.ix.Loader.Next()
 		if lvl == nil {
 			return
 		}
@@ -137,7 +142,7 @@ func (m *model) rest() {
 	m.quiet = true
 	defer func() { m.quiet = false }()
 	for n := 0; ; n++ {
-		lvl := m.ix.NextLoad()
+		lvl := m.ix.Loader.Next()
 		if lvl == nil {
 			return
 		}
@@ -154,7 +159,7 @@ func (m *model) rest() {
 func (m *model) drain() {
 	m.ix.SetSettings(m.sh, Settings{})
 	m.quiet = true
-	for round := 0; len(m.rows) > 0 || len(m.sh.queues) > 0 || len(m.flying) > 0; round++ {
+	for round := 0; len(m.rows)+len(m.due) > 0 || len(m.sh.queues) > 0 || len(m.flying) > 0; round++ {
 		if round == 2000 {
 			m.t.Fatalf("seed %d: %d rows are left, %d in memory, %v", m.seed, len(m.rows), m.ix.budget.used, m.sh.queues)
 		}
@@ -180,20 +185,91 @@ func (m *model) take(sq *shardQueue, n int) *Claim {
 	c := new(Claim)
 	m.sh.claims = append(m.sh.claims, c)
 	for ; n > 0 && sq.mask != 0; n-- {
-		c.picks = append(c.picks, m.ix.takeFirst(sq.levels[sq.queue.order.Next(sq.mask)]))
+		m.ix.Picker.takeFirst(c, sq.levels[sq.queue.order.Next(sq.mask)], n)
+		m.checkOrder(&c.picks[len(c.picks)-1])
 	}
 	return c
+}
+
+// readyKeyOf returns the key of a pick's row, or the one that its timer would get.
+func (m *model) readyKeyOf(p *pick) string {
+	if p.isTimer() {
+		return m.due[p.timer]
+	}
+	return string(p.Key)
+}
+
+// picked returns the ready keys of the picks in flight.
+func (m *model) picked() map[string]bool {
+	keys := map[string]bool{}
+	for _, c := range m.sh.claims {
+		for i := range c.picks {
+			keys[m.readyKeyOf(&c.picks[i])] = true
+		}
+	}
+	return keys
+}
+
+// checkOrder fails if a row or timer that goes before a pick in its flow has not been picked.
+func (m *model) checkOrder(p *pick) {
+	key, picked := m.readyKeyOf(p), m.picked()
+	flow := p.level.prefix + p.tenant + "\x00" + p.fairnessKey + "\x00"
+	for _, other := range slices.AppendSeq(slices.Collect(maps.Keys(m.rows)), maps.Values(m.due)) {
+		if other >= flow && other < key && !picked[other] {
+			m.t.Fatalf("seed %d: %q was picked before %q", m.seed, key, other)
+		}
+	}
+}
+
+// addTimer makes a job due that would get the given ready key.
+func (m *model) addTimer(readyKey []byte) timers.Ref {
+	e := executionAt(m.t, readyKey)
+	timer, _ := m.sh.timers.Expect(fsm.JobKey(e.Tenant, e.JobId), e.NominalMs, fsm.TimerWork{ReadyKey: readyKey, CanWait: true}, start)
+	m.due[timer] = string(readyKey)
+	m.sh.Admit()
+	return timer
+}
+
+// removeTimer removes a timer, as an entry that also writes the given rows does.
+func (m *model) removeTimer(timer timers.Ref, rows ...fsm.ReadyRef) {
+	delete(m.due, timer)
+	m.sh.timers.Remove(timer)
+	for _, ref := range rows {
+		m.rows[string(ref.Key)] = true
+	}
+	m.sh.Apply(&fsm.Effects{Ready: rows})
+}
+
+// fireSomeTimer turns a timer into a ready row, or deletes it.
+func (m *model) fireSomeTimer() {
+	all := slices.SortedFunc(maps.Keys(m.due), func(a, b timers.Ref) int { return strings.Compare(m.due[a], m.due[b]) })
+	timer := all[m.random.IntN(len(all))]
+	ref, err := fsm.DecodeReady([]byte(m.due[timer]))
+	switch {
+	case err != nil:
+		m.t.Fatal(err)
+	case m.random.IntN(4) == 0:
+		m.removeTimer(timer)
+	default:
+		m.removeTimer(timer, ref)
+	}
 }
 
 // change does one thing that an entry, a claim or an operator may do.
 func (m *model) change() {
 	what := ""
 	switch n := m.random.IntN(20); {
+	case n < 3*int(m.seed%3):
+		what = "a due timer"
+		m.addTimer(m.newRef().Key)
+	case n == 8 && len(m.due) > 0:
+		what = "a timer that fired unpicked"
+		m.fireSomeTimer()
 	case n < 9:
 		what = "an addition"
 		ref := m.newRef()
 		m.rows[string(ref.Key)] = true
-		m.ix.Add(m.sh, ref)
+		m.sh.Add(&ref)
 	case n < 13:
 		what = "a claim"
 		for _, sq := range m.sh.queues {
@@ -210,7 +286,7 @@ func (m *model) change() {
 		keys := slices.Sorted(maps.Keys(m.rows))
 		key := keys[m.random.IntN(len(keys))]
 		delete(m.rows, key)
-		m.ix.Remove(m.sh, []byte(key))
+		m.sh.remove([]byte(key))
 	case n == 19 && (m.scanning || m.random.IntN(4) == 0):
 		what = "a pause or its end"
 		p := Settings{pausedQueues: map[string]bool{"q": m.random.IntN(3) == 0}, pausedTenants: map[string]bool{}}
@@ -250,12 +326,19 @@ func (m *model) land() {
 	c := m.flying[0]
 	m.flying = m.flying[1:]
 	if m.random.IntN(4) == 0 {
-		m.ix.PutBack(c)
+		m.ix.Picker.PutBack(c)
 		return
 	}
 	var leased []*storagev1.Execution
 	for i := range c.picks {
 		key := c.picks[i].Key
+		if p := &c.picks[i]; p.isTimer() {
+			if m.due[p.timer] != "" && m.random.IntN(12) > 0 {
+				leased = append(leased, executionAt(m.t, []byte(m.due[p.timer])))
+				m.removeTimer(p.timer)
+			}
+			continue
+		}
 		switch m.random.IntN(12) {
 		case 0: // passed over, the row stays
 		case 1: // passed over, gone
@@ -267,7 +350,7 @@ func (m *model) land() {
 			delete(m.rows, string(key))
 		}
 	}
-	m.ix.Claimed(c, leased)
+	m.ix.Picker.Claimed(c, leased)
 }
 
 // executionAt is an execution whose ready key is key.
@@ -276,7 +359,7 @@ func executionAt(t testing.TB, key []byte) *storagev1.Execution {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rest := key[flowLen(&ref)+8:]
+	rest := key[scan.PrefixLen(&ref)+8:]
 	return &storagev1.Execution{
 		Tenant: ref.Tenant, JobId: string(rest[:bytes.IndexByte(rest, 0)]), Incarnation: 1, NominalMs: ref.NominalMS,
 		Kind:     storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
@@ -285,15 +368,15 @@ func executionAt(t testing.TB, key []byte) *storagev1.Execution {
 }
 
 func (m *model) check(after string) {
-	flying := map[string]bool{}
-	for _, c := range m.flying {
-		for i := range c.picks {
-			flying[string(c.picks[i].Key)] = true
-		}
-	}
+	flying := m.picked()
 	for key := range m.rows {
 		if where := whereIs(m.sh, []byte(key)); where == "" && !flying[key] {
 			m.t.Fatalf("seed %d, after %s: %q is nowhere", m.seed, after, key)
+		}
+	}
+	for _, key := range m.due {
+		if !flying[key] && !isTimerKnown(m.sh, []byte(key)) {
+			m.t.Fatalf("seed %d, after %s: the timer of %q is nowhere", m.seed, after, key)
 		}
 	}
 	memory := 0
@@ -301,8 +384,8 @@ func (m *model) check(after string) {
 		heads := 0
 		for _, b := range sq.levels {
 			if b != nil {
-				memory += len(b.tenants) + len(b.flows) + b.items
-				heads += b.items
+				memory += len(b.tenants) + len(b.flows) + b.rows
+				heads += b.executions
 				m.checkLevel(after, b)
 			}
 		}
@@ -333,25 +416,46 @@ func (m *model) checkLevel(after string, b *Level) {
 	if class := b.sq.queue.order.Account(b.rank); flows != len(b.flows) || class.Shards() != min(1, offering) {
 		m.t.Fatalf("seed %d, after %s: %d flows of tenants, %d of the level; class active %d", m.seed, after, flows, len(b.flows), class.Shards())
 	}
-	items := 0
+	rows, due := 0, 0
+	for _, key := range m.due {
+		if strings.HasPrefix(key, b.prefix) {
+			due++
+		}
+	}
+	picked := 0
+	m.sh.eachPick(b, func(p *pick) {
+		if p.isTimer() {
+			picked++
+		}
+	})
 	for prefix, s := range b.flows {
-		items += len(s.items)
+		jobs := m.sh.timers.Flow(prefix).Len()
+		rows += len(s.rows)
 		if s.low {
 			low++
 		}
-		sorted := slices.IsSortedFunc(s.items, func(x, y item) int { return bytes.Compare(x.Key, y.Key) })
-		if prefix != s.prefix || !sorted || (s.IsOffered()) != (len(s.items) > 0) || s.IsOffered() && !slices.Contains(s.tenant.offers, s) {
+		sorted := slices.IsSortedFunc(s.rows, func(x, y scan.Row) int { return bytes.Compare(x.Key, y.Key) })
+		mustOffer := len(s.rows) > 0 || jobs > 0 && !s.more
+		if prefix != s.prefix || !sorted || mustOffer && !s.IsOffered() || s.IsOffered() != slices.Contains(s.tenant.offers, s) {
 			m.t.Fatalf("seed %d, after %s: flow %q is out of order", m.seed, after, prefix)
 		}
-		if n := len(s.items); s.more && n > 0 && bytes.Compare(s.items[n-1].Key, s.from) >= 0 {
+		if n := len(s.rows); s.more && n > 0 && bytes.Compare(s.rows[n-1].Key, s.from) >= 0 {
 			m.t.Fatalf("seed %d, after %s: flow %q holds keys behind %q", m.seed, after, prefix, s.from)
 		}
 	}
-	waits := b.queued || b.loading || b.sq.paused || b.sq.queue.dormant
-	if items != b.items || low != b.low || (b.unloaded.some && len(b.tenants) == 0 || b.low > 0) && !waits {
-		m.t.Fatalf("seed %d, after %s: level of %d items counts %d, %d low counts %d, unseen %v, waits %v",
-			m.seed, after, items, b.items, low, b.low, b.unloaded.some, waits)
+	waits, counted := b.queued || b.isLoading() || b.sq.paused || b.sq.queue.dormant, len(b.lowFlows)+len(b.lowTenants)
+	if rows != b.rows || due != b.dueJobs || rows+due-picked != b.executions ||
+		low != counted || (b.unloaded.some && len(b.tenants) == 0 || low > 0) && !waits {
+		m.t.Fatalf("seed %d, after %s: level of %d rows and %d timers counts %d and %d in all, %d low counts %d, unseen %v, waits %v",
+			m.seed, after, rows, due, b.rows, b.executions, low, counted, b.unloaded.some, waits)
 	}
+}
+
+// isTimerKnown reports whether the flow of a due timer is in memory, or would be found.
+func isTimerKnown(sh *Shard, readyKey []byte) bool {
+	ref, _ := fsm.DecodeReady(readyKey)
+	lvl := sh.levelOf(ref.Queue, rankOf(ref.Priority))
+	return lvl != nil && lvl.flows[string(readyKey[:scan.PrefixLen(&ref)])] != nil || whereIs(sh, readyKey) != ""
 }
 
 // whereIs says how a row would be found, "" if it would not.
@@ -370,7 +474,7 @@ func whereIs(sh *Shard, key []byte) string {
 	switch {
 	case b.hasPausedRows && sh.settings.pausedTenants[ref.Tenant]:
 		return "paused"
-	case s == nil && b.mayContain(ref.Tenant, e.flow()):
+	case s == nil && b.mayContain(ref.Tenant, string(e.flow())):
 		return "unseen"
 	case s == nil:
 		return ""
@@ -398,5 +502,5 @@ func readyRef(t *testing.T, queue, tenant, key, id string) fsm.ReadyRef {
 
 func (m *model) add(ref fsm.ReadyRef) {
 	m.rows[string(ref.Key)] = true
-	m.ix.Add(m.sh, ref)
+	m.sh.Add(&ref)
 }

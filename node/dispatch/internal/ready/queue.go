@@ -10,7 +10,7 @@ import (
 
 // Workers is what the index knows about the polls of a queue. Package polls implements it.
 type Workers interface {
-	// WorkArrived is called when the queue gains a key or an offer.
+	// WorkArrived is called when the queue gains an execution or an offer.
 	WorkArrived()
 	// RecentlyPolled reports whether the queue was polled within the given time, or has polls waiting on another node.
 	RecentlyPolled(now time.Time, within time.Duration) bool
@@ -36,7 +36,7 @@ type Queue struct {
 	timeSlice permits.TimeSlice
 	// offers lists the shardQueues that offer work.
 	offers []*shardQueue
-	// heads counts the ready keys in memory.
+	// heads is the sum of Level.executions.
 	heads int
 	// dormant means that the queue was evicted because it has no workers. It is not loaded until one arrives.
 	dormant bool
@@ -72,7 +72,7 @@ func (q *Queue) IsShared() bool { return q.refs > 1 }
 // suspended because q had no workers.
 func (ix *Index) Attend(q *Queue, w Workers, now time.Time) {
 	q.workers = w
-	ix.starved = ix.starved || !q.throttledAt.IsZero() && !w.HasWorkers(now)
+	ix.Limiter.starved = ix.Limiter.starved || !q.throttledAt.IsZero() && !w.HasWorkers(now)
 	if !q.dormant {
 		return
 	}
@@ -80,7 +80,7 @@ func (ix *Index) Attend(q *Queue, w Workers, now time.Time) {
 	for _, sh := range ix.shards {
 		if sq := sh.queues[q.name]; sq != nil {
 			for lvl := range sq.allLevels {
-				ix.scheduleLoad(lvl)
+				ix.Loader.schedule(lvl)
 			}
 		}
 	}
@@ -94,7 +94,7 @@ func (q *Queue) Available() int {
 	if len(q.offers) == 0 {
 		return 0
 	}
-	return q.heads
+	return max(1, q.heads)
 }
 
 // Offers reports whether the named queue offers work, and whether its work has been evicted until a worker arrives.
@@ -117,26 +117,26 @@ type shardQueue struct {
 	offeredAt int
 	// paused means that the queue is paused, so no keys are kept in memory or offered.
 	paused bool
-	// largest is the largest leaseBytes of the items that have been in memory since the shard's queue was last empty.
+	// largest is the largest lease size of the executions that have been in memory since the shard's queue was last empty.
 	largest int
 }
 
 // setMask records which levels of sq have work, and offers them unless the queue's limit throttles it. A throttled
 // priority stays active in the scheduler, so it makes up for the picks that it misses.
-func (ix *Index) setMask(sq *shardQueue, mask uint16) {
+func (sq *shardQueue) setMask(mask uint16) {
 	sq.queue.order.Change(sq.has, mask)
 	switch sq.has = mask; {
 	case mask == 0:
 		delete(sq.shard.throttled.queues, sq)
-	case ix.throttlesQueue(sq):
+	case sq.shard.ix.Limiter.throttlesQueue(sq):
 		mask = 0
 	}
 	sq.mask = mask
-	ix.offer(sq)
+	sq.offer()
 }
 
 // offer adds sq to its queue's offers or removes it, according to sq.mask.
-func (ix *Index) offer(sq *shardQueue) {
+func (sq *shardQueue) offer() {
 	q := sq.queue
 	has := sq.mask != 0
 	switch {
@@ -152,4 +152,21 @@ func (ix *Index) offer(sq *shardQueue) {
 		q.offers = q.offers[:len(q.offers)-1]
 		sq.offeredAt = -1
 	}
+}
+
+func (sq *shardQueue) allLevels(yield func(*Level) bool) {
+	for _, lvl := range &sq.levels {
+		if lvl != nil && !yield(lvl) {
+			return
+		}
+	}
+}
+
+// flow returns the flow of a fairness key at the given rank, or nil if it is not in memory.
+func (sq *shardQueue) flow(rank int, tenant, key string) *flow {
+	lvl := sq.levels[rank]
+	if lvl == nil {
+		return nil
+	}
+	return lvl.flows[lvl.prefix+tenant+"\x00"+key+"\x00"]
 }

@@ -30,15 +30,15 @@ func TestScripts(t *testing.T) {
 			case "pick":
 				c = new(Claim)
 				if s, ok := q.Slice(q.OpenRanks(), &timing.Alarm{Now: start}); ok {
-					m.ix.Take(c, &s, num("n"), math.MaxInt)
+					m.ix.Picker.Take(c, &s, num("n"), math.MaxInt)
 				}
 				for _, p := range c.picks {
-					out = append(out, fmt.Sprint(p.tenant, p.NominalMS))
+					out = append(out, fmt.Sprint(p.tenant, p.DueMS))
 				}
 			case "reject":
-				m.ix.PutBack(c)
+				m.ix.Picker.PutBack(c)
 			case "skip":
-				m.ix.Claimed(c, nil)
+				m.ix.Picker.Claimed(c, nil)
 			case "load":
 				m.rest()
 			case "settings":
@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 				m.ix.SetSettings(m.sh, Settings{pausedTenants: map[string]bool{paused: true}, limits: permits.Read(m, limits)})
 				m.rest()
 			case "state":
-				return fmt.Sprintf("ready=%d offered=%d", m.sh.waiting.ByKey.All, q.Available())
+				return fmt.Sprintf("ready=%d offered=%d", m.sh.tally().ByKey.All, q.Available())
 			default:
 				d.Fatalf(t, "unknown command")
 			}

@@ -103,10 +103,10 @@ func (ix *Index) SetSettings(sh *Shard, loaded Settings) {
 			continue
 		}
 		for lvl := range sq.allLevels {
-			ix.resetLevel(lvl)
+			lvl.reset()
 		}
 	}
 	if hadLimits || sh.permits.HasLimits() {
-		ix.recheckLimits(sh)
+		ix.Limiter.recheckLimits(sh)
 	}
 }

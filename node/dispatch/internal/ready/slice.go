@@ -2,7 +2,6 @@ package ready
 
 import (
 	"math"
-	"math/bits"
 	"slices"
 	"time"
 
@@ -16,6 +15,8 @@ type Access struct {
 	IsOpen, HasEntry bool
 	// BusySince is when the shard's round began, or zero if it has none.
 	BusySince time.Time
+	// NowMS is the host's time of the plan.
+	NowMS int64
 }
 
 // Slice is a run of consecutive picks from one shardQueue for one poll. Exact fair order would switch shards after
@@ -38,6 +39,9 @@ const (
 	aheadEpochs = 16
 	// neverByAge is an age difference that is never exceeded, so that only epochs are compared.
 	neverByAge = math.MaxInt64
+	// A job may go before an older one of another shard that is later by at most 1/latenessDivisor of its own lateness, or by
+	// timing.OlderMS. So the picks of a backlog come in long runs from one shard, whose rows are read together.
+	latenessDivisor = 8
 	// sliceEpochs is how far a tenant or a key may get ahead within a slice.
 	sliceEpochs = sliceCheckEvery / fair.PicksPerEpoch
 )
@@ -93,7 +97,7 @@ func (s *Slice) continues() bool {
 	case s.shardOfNextKey(sliceEpochs) != s.sq:
 		return false
 	case s.taken%sliceCheckEvery == 1:
-		return !s.overtaken(0, timing.OlderMS) && !s.waitsForBusyShard()
+		return !s.overtaken(0, s.leadMS(timing.OlderMS)) && !s.waitsForBusyShard()
 	default:
 		// Recheck if the level has changed, because the shard was chosen for the tenants of another level. Also recheck
 		// for a tenant with a low weight, because one of its picks equals many of a heavier tenant's.
@@ -128,13 +132,18 @@ func (s *Slice) shardWithEntry() *shardQueue {
 	if s.sq.shard.Access.HasEntry {
 		return s.sq
 	}
-	own := s.sq.levels[s.rank].offers.First()
+	own, leadMS := s.sq.levels[s.rank].offers.First(), s.leadMS(timing.OlderMS)
 	for _, sq := range s.sq.queue.offers {
-		if s.rival(sq) && sq.shard.Access.IsOpen && sq.shard.Access.HasEntry && !own.behind(sq.levels[s.rank].offers.First(), 0, timing.OlderMS) {
+		if s.rival(sq) && sq.shard.Access.IsOpen && sq.shard.Access.HasEntry && !own.behind(sq.levels[s.rank].offers.First(), 0, leadMS) {
 			return sq
 		}
 	}
 	return s.sq
+}
+
+// leadMS returns by how much the work of two shards may differ in age and still count as equally urgent, which is at least leastMS.
+func (s *Slice) leadMS(leastMS int64) int64 {
+	return max(leastMS, (s.sq.shard.Access.NowMS-s.sq.levels[s.rank].offers.First().Oldest().DueMS)/latenessDivisor)
 }
 
 // rival reports whether sq is in another shard and offers work at the slice's level.
@@ -152,10 +161,10 @@ func (s *Slice) overtaken(epochs uint64, ms int64) bool {
 // waitsForBusyShard reports whether to stop picking until a busy shard finishes its round. That is the case if its next
 // tenant is far behind this shard's, or is even with it and has much older work.
 func (s *Slice) waitsForBusyShard() bool {
-	own := s.sq.levels[s.rank].offers.First()
+	own, leadMS := s.sq.levels[s.rank].offers.First(), s.leadMS(timing.FarOlderMS)
 	return slices.ContainsFunc(s.sq.queue.offers, func(sq *shardQueue) bool {
 		return s.rival(sq) && !sq.shard.Access.IsOpen && s.alarm.Now.Sub(sq.shard.Access.BusySince) < timing.BusyShardWait &&
-			sq.levels[s.rank].offers.First().behind(own, aheadEpochs, timing.FarOlderMS) &&
+			sq.levels[s.rank].offers.First().behind(own, aheadEpochs, leadMS) &&
 			s.alarm.WaitsUntil(sq.shard.Access.BusySince.Add(timing.BusyShardWait))
 	})
 }
@@ -168,7 +177,7 @@ func (t *tenantFlows) behind(other *tenantFlows, epochs uint64, ms int64) bool {
 		return t.Account.Trails(other.Account, epochs)
 	}
 	a, b := t.offers.First(), other.offers.First()
-	return (t.Account != other.Account || a.Account == b.Account) && b.Oldest().NominalMS-a.Oldest().NominalMS > ms
+	return (t.Account != other.Account || a.Account == b.Account) && b.Oldest().DueMS-a.Oldest().DueMS > ms
 }
 
 // sooner reports whether t is scheduled before other.
@@ -177,72 +186,4 @@ func (t *tenantFlows) sooner(other *tenantFlows) bool {
 		return a < b
 	}
 	return t.offers.First().Oldest().Before(other.offers.First().Oldest())
-}
-
-// nextFlow charges one pick to lvl's priority, its next tenant and that tenant's next key. It returns the level and
-// flow that supply the execution.
-func (ix *Index) nextFlow(lvl *Level) (*Level, *flow) {
-	tenant := lvl.offers.First()
-	lvl.sq.queue.order.Charge(lvl.rank)
-	tenant.Account.Charge()
-	if other := ix.levelForTenant(lvl, tenant); other != lvl {
-		lvl, tenant = other, other.tenants[tenant.name]
-	}
-	f := tenant.offers.First()
-	f.Account.Charge()
-	return ix.flowForKey(lvl, f)
-}
-
-// levelForTenant returns the level of the same shardQueue that supplies the execution when t is picked in lvl. A tenant
-// with a rate limit is charged even while it is below the limit, because its scheduler also decides which shards get
-// the rate.
-func (ix *Index) levelForTenant(lvl *Level, t *tenantFlows) *Level {
-	if t.throttledMS == 0 {
-		return lvl
-	}
-	sq := lvl.sq
-	own := sq.queue.order.OfTenant(t.name)
-	if ix.atLimit(t.throttledMS) {
-		lvl = sq.levels[own.Next(sq.offeredOf(t.name))]
-	}
-	own.Take(lvl.rank)
-	own.QueuePick = sq.queue.order.Picks()
-	return lvl
-}
-
-// offeredOf returns the mask of the levels in which a tenant offers work.
-func (sq *shardQueue) offeredOf(tenant string) (mask uint16) {
-	for rest := sq.has; rest != 0; rest &= rest - 1 {
-		rank := bits.TrailingZeros16(rest)
-		if t := sq.levels[rank].tenants[tenant]; t != nil && t.IsOffered() {
-			mask |= 1 << rank
-		}
-	}
-	return mask
-}
-
-// flowForKey returns the level and flow that supply the execution when f is picked in lvl.
-func (ix *Index) flowForKey(lvl *Level, f *flow) (*Level, *flow) {
-	sq := lvl.sq
-	if sq.has == 1<<lvl.rank && f.own == nil || !ix.atLimit(f.throttledMS) {
-		return lvl, f
-	}
-	var waits uint16
-	var flows [priorities]*flow
-	var ranks [priorities]**fair.Class
-	for rest := sq.has; rest != 0; rest &= rest - 1 {
-		rank := bits.TrailingZeros16(rest)
-		if other := sq.flow(rank, f.tenant.name, f.name); other != nil && other.IsOffered() {
-			flows[rank], ranks[rank], waits = other, &other.own, waits|1<<rank
-		}
-	}
-	own := sq.queue.order.Shared(&ranks)
-	rank := own.Next(waits)
-	own.Take(rank)
-	return sq.levels[rank], flows[rank]
-}
-
-// atLimit reports whether a class that was last throttled at throttledMS (0 for never) counts as being at its limit.
-func (ix *Index) atLimit(throttledMS int64) bool {
-	return throttledMS != 0 && ix.cfg.NowMS()-throttledMS < timing.AtLimitMS
 }

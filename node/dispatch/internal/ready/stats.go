@@ -1,7 +1,7 @@
 package ready
 
 import (
-	"cmp"
+	"math"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
@@ -10,11 +10,13 @@ import (
 )
 
 // Stats returns the number of keys, flows and tenants in memory, and of the picks that the state machine has skipped.
-func (ix *Index) Stats() (inMemory int, passedOver uint64) { return ix.budget.used, ix.passedOver }
+func (ix *Index) Stats() (inMemory int, passedOver uint64) {
+	return ix.budget.used, ix.Picker.passedOver
+}
 
 // Backlog returns the shard's tallies, and whether the census has counted all of its rows.
 func (sh *Shard) Backlog() (_ *tally.Backlog, isCounted bool) {
-	return &sh.waiting, sh.serving && sh.census == nil && !sh.undercounted
+	return sh.tally(), sh.serving && sh.census == nil && !sh.undercounted
 }
 
 // EachQueue calls fn with each queue's number of executions and the due time of the oldest on offer, or 0.
@@ -28,18 +30,18 @@ func (sh *Shard) EachQueue(fn func(name string, depth, oldestMS int64)) {
 	}
 }
 
-// oldestMS is the earliest item.dueMS of the keys in memory, 0 if there are none.
-func (sq *shardQueue) oldestMS() (ms int64) {
+// oldestMS is the earliest time from which the age of an execution on offer counts, or 0 if there is none.
+func (sq *shardQueue) oldestMS() int64 {
+	ms := int64(math.MaxInt64)
 	for lvl := range sq.allLevels {
 		for _, t := range lvl.offers {
 			for _, f := range t.offers {
-				// Only steps and unblocked jobs can have an older item behind them, so this usually reads one.
-				for i := 0; i < len(f.items) && (ms == 0 || f.items[i].NominalMS < ms); i++ {
-					due := f.items[i].dueMS()
-					ms = min(cmp.Or(ms, due), due)
-				}
+				ms = f.oldestMS(ms)
 			}
 		}
+	}
+	if ms == math.MaxInt64 {
+		return 0
 	}
 	return ms
 }
@@ -68,13 +70,13 @@ func (sq *shardQueue) late(sinceMS int64) backlog.Late {
 				excluded[tally.Party{Tenant: t.name, Queue: sq.queue.name}] = true
 			case f.throttledMS > sinceMS || sh.throttled.flows[f] != nil:
 				excluded[tally.Party{Tenant: t.name, Queue: sq.queue.name, Key: f.name}] = true
-			case len(f.items) > 0:
-				late.OldestMS = min(late.OldestMS, f.items[0].dueMS())
+			default:
+				late.OldestMS = f.oldestMS(late.OldestMS)
 			}
 		}
 	}
 	for p := range excluded {
-		late.Jobs -= sh.waiting.ByKey.Of[p] + sh.waiting.ByQueue.Of[p] // only one of them has it
+		late.Jobs -= sh.tally().ByKey.Of[p] + sh.tally().ByQueue.Of[p] // only one of them has it
 	}
 	if late.Jobs <= 0 || late.OldestMS == sinceMS {
 		return backlog.Late{}

@@ -12,6 +12,14 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// Limiter withdraws the work that a limit throttles, offers it again when it may start, and says which permits the shards need.
+type Limiter struct {
+	ix       *Index
+	cfg      *Config
+	reserved permits.Reservations
+	starved  bool
+}
+
 // throttled holds the work of a shard that a limit does not allow to start.
 type throttled struct {
 	queues  map[*shardQueue]struct{}
@@ -38,8 +46,8 @@ func newThrottled() throttled {
 func (sh *Shard) NextByRate() int64 { return sh.throttled.nextMS }
 
 // TakeStarved reports whether work has been throttled since the last call for lack of permits that other shards may have.
-func (ix *Index) TakeStarved() (starved bool) {
-	starved, ix.starved = ix.starved, false
+func (lm *Limiter) TakeStarved() (starved bool) {
+	starved, lm.starved = lm.starved, false
 	return starved
 }
 
@@ -50,63 +58,63 @@ func (sq *shardQueue) limitsKeys() bool {
 }
 
 // LeaseEnded rechecks the work that was throttled because of a lease that has ended.
-func (ix *Index) LeaseEnded(sh *Shard, ref *fsm.LeaseRef) {
+func (lm *Limiter) LeaseEnded(sh *Shard, ref *fsm.LeaseRef) {
 	l := sh.permits.Limits(permits.Queue(ref.Queue))
 	if l == nil {
 		return
 	}
 	sh.throttled.changed = true
-	ix.cfg.WakePlanner()
+	lm.cfg.WakePlanner()
 	if sq := sh.queues[ref.Queue]; sq != nil && l.KeyConcurrency > 0 {
-		ix.updateKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
+		lm.updateKey(sq, allRanks, ref.Tenant, ref.FairnessKey)
 	}
 }
 
 // throttleOtherLevels is called after a pick. If the pick brought its fairness key to the limit, the key's flows in
 // other levels are throttled too. Otherwise one of them would be picked, be skipped by the state machine, and be
 // charged for nothing.
-func (ix *Index) throttleOtherLevels(t *pick) {
+func (lm *Limiter) throttleOtherLevels(t *pick) {
 	sq := t.level.sq
 	if others := sq.has &^ (1 << t.level.rank); others != 0 && sq.limitsKeys() && t.fairnessKey != "" {
-		ix.updateKey(sq, others, t.tenant, t.fairnessKey)
+		lm.updateKey(sq, others, t.tenant, t.fairnessKey)
 	}
 }
 
 // updateKey updates a fairness key's flows in the levels of mask.
-func (ix *Index) updateKey(sq *shardQueue, mask uint16, tenant, key string) {
+func (lm *Limiter) updateKey(sq *shardQueue, mask uint16, tenant, key string) {
 	for ; mask != 0; mask &= mask - 1 {
 		rank := bits.TrailingZeros16(mask)
 		if f := sq.flow(rank, tenant, key); f != nil {
-			ix.updateFlow(sq.levels[rank], f)
+			sq.levels[rank].updateFlow(f)
 		}
 	}
 }
 
 // updateRated updates every entry of a rate-limited tenant in the shard.
-func (ix *Index) updateRated(sh *Shard, tenant string) {
+func (lm *Limiter) updateRated(sh *Shard, tenant string) {
 	for t, lvl := range sh.throttled.rated[tenant] {
-		ix.updateTenant(lvl, t)
+		lvl.updateTenant(t)
 	}
 }
 
 // ApplyPermits records the permits and key buckets that a log entry changed, and throttles the work for which the shard has given up
 // permits. If that stayed on offer, no permits would be requested for it and its next pick would be wasted.
-func (ix *Index) ApplyPermits(sh *Shard, effects *fsm.Effects, nowMS int64) {
+func (lm *Limiter) ApplyPermits(sh *Shard, effects *fsm.Effects, nowMS int64) {
 	for _, p := range effects.Permits {
 		switch isLowered := sh.permits.Set(permits.Name{Of: p.Of, Name: p.Name}, p.Permits); {
 		case isLowered && p.Of == storagev1.LimitOf_LIMIT_OF_TENANT:
-			ix.updateRated(sh, p.Name)
+			lm.updateRated(sh, p.Name)
 		case isLowered && sh.queues[p.Name] != nil:
-			ix.setMask(sh.queues[p.Name], sh.queues[p.Name].has)
+			sh.queues[p.Name].setMask(sh.queues[p.Name].has)
 		}
 		sh.throttled.changed = true
-		ix.cfg.WakePlanner()
+		lm.cfg.WakePlanner()
 	}
 	sh.permits.SetBuckets(effects.KeyBuckets, nowMS)
 }
 
 // throttlesQueue reports whether the queue's limits allow no start in this shard now, and records the result.
-func (ix *Index) throttlesQueue(sq *shardQueue) bool {
+func (lm *Limiter) throttlesQueue(sq *shardQueue) bool {
 	sh := sq.shard
 	name := permits.Queue(sq.queue.name)
 	l := sh.permits.Limits(name)
@@ -115,7 +123,7 @@ func (ix *Index) throttlesQueue(sq *shardQueue) bool {
 	}
 	var nowMS int64
 	if l.Rate != nil { // reading the clock is a system call, and this runs for every job
-		nowMS = ix.cfg.NowMS()
+		nowMS = lm.cfg.NowMS()
 	}
 	left, nextMS := sh.permits.Available(name, l, nowMS)
 	if left > 0 {
@@ -123,14 +131,14 @@ func (ix *Index) throttlesQueue(sq *shardQueue) bool {
 		return false
 	}
 	sh.throttled.queues[sq] = struct{}{}
-	sq.queue.throttledAt = ix.cfg.Clock()
-	ix.noteThrottled(sh, name, l, nowMS, nextMS)
+	sq.queue.throttledAt = lm.cfg.Clock()
+	lm.noteThrottled(sh, name, l, nowMS, nextMS)
 	return true
 }
 
 // throttlesTenant reports whether the tenant's rate allows no start now, and records the result. It also adds a tenant
 // with a rate limit to throttled.rated.
-func (ix *Index) throttlesTenant(lvl *Level, t *tenantFlows) bool {
+func (lm *Limiter) throttlesTenant(lvl *Level, t *tenantFlows) bool {
 	sh := lvl.sq.shard
 	name := permits.Tenant(t.name)
 	l := sh.permits.Limits(name)
@@ -142,10 +150,10 @@ func (ix *Index) throttlesTenant(lvl *Level, t *tenantFlows) bool {
 		sh.throttled.rated[t.name] = map[*tenantFlows]*Level{}
 	}
 	sh.throttled.rated[t.name][t] = lvl
-	nowMS := ix.cfg.NowMS()
+	nowMS := lm.cfg.NowMS()
 	left, nextMS := sh.permits.Available(name, l, nowMS)
 	if left == 1 {
-		if untilMS := ix.reserved.Withhold(sh.permits, lvl.sq.queue.name, t.name, nowMS); untilMS > nowMS {
+		if untilMS := lm.reserved.Withhold(sh.permits, lvl.sq.queue.name, t.name, nowMS); untilMS > nowMS {
 			left, nextMS = 0, untilMS
 		}
 	}
@@ -157,12 +165,12 @@ func (ix *Index) throttlesTenant(lvl *Level, t *tenantFlows) bool {
 		return false
 	}
 	sh.throttled.tenants[t] = lvl
-	ix.noteThrottled(sh, name, l, nowMS, nextMS)
+	lm.noteThrottled(sh, name, l, nowMS, nextMS)
 	return true
 }
 
 // throttlesFlow reports whether the fairness key's limits allow no start now, and records the result.
-func (ix *Index) throttlesFlow(lvl *Level, f *flow) bool {
+func (lm *Limiter) throttlesFlow(lvl *Level, f *flow) bool {
 	sh := lvl.sq.shard
 	l := sh.permits.Limits(permits.Queue(lvl.sq.queue.name))
 	if l == nil || l.KeyConcurrency == 0 && l.KeyRate == nil || f.name == "" {
@@ -171,13 +179,13 @@ func (ix *Index) throttlesFlow(lvl *Level, f *flow) bool {
 	key := permits.Key{Queue: lvl.sq.queue.name, Tenant: f.tenant.name, Key: f.name}
 	throttled := sh.permits.KeyIsFull(key, l)
 	if l.KeyRate != nil {
-		if nextMS, waits := sh.permits.KeyWaits(key, l.KeyRate, ix.cfg.NowMS()); waits {
+		if nextMS, waits := sh.permits.KeyWaits(key, l.KeyRate, lm.cfg.NowMS()); waits {
 			sh.throttled.nextMS = min(sh.throttled.nextMS, nextMS)
 			throttled = true
 		}
 	}
 	if throttled || sh.throttled.flows[f] != nil {
-		f.throttledMS = ix.cfg.NowMS()
+		f.throttledMS = lm.cfg.NowMS()
 	}
 	if throttled {
 		sh.throttled.flows[f] = lvl
@@ -189,9 +197,9 @@ func (ix *Index) throttlesFlow(lvl *Level, f *flow) bool {
 
 // noteThrottled records when to recheck throttled work, and sets starved if permits from other shards could help
 // sooner. That is always so for concurrency, and for a rate unless this shard has all of it.
-func (ix *Index) noteThrottled(sh *Shard, n permits.Name, l *storagev1.Limits, nowMS, nextMS int64) {
+func (lm *Limiter) noteThrottled(sh *Shard, n permits.Name, l *storagev1.Limits, nowMS, nextMS int64) {
 	if nextMS <= nowMS || !sh.permits.HasWholeRate(n, l) {
-		ix.starved = true
+		lm.starved = true
 	}
 	if nextMS > nowMS {
 		sh.throttled.nextMS = min(sh.throttled.nextMS, nextMS)
@@ -199,7 +207,7 @@ func (ix *Index) noteThrottled(sh *Shard, n permits.Name, l *storagev1.Limits, n
 }
 
 // Reoffer rechecks a shard's throttled work and offers whatever may now start. It returns when to call it again.
-func (ix *Index) Reoffer(sh *Shard, nowMS int64) (nextMS int64) {
+func (lm *Limiter) Reoffer(sh *Shard, nowMS int64) (nextMS int64) {
 	l, nextMS := &sh.throttled, math.MaxInt64
 	if len(l.queues) > 0 {
 		if nowMS >= l.remindMS {
@@ -213,14 +221,14 @@ func (ix *Index) Reoffer(sh *Shard, nowMS int64) (nextMS int64) {
 		if due {
 			l.nextMS = math.MaxInt64
 			for f, lvl := range l.flows {
-				ix.updateFlow(lvl, f)
+				lvl.updateFlow(f)
 			}
 		}
 		for t, lvl := range l.tenants {
-			ix.updateTenant(lvl, t)
+			lvl.updateTenant(t)
 		}
 		for sq := range l.queues {
-			ix.setMask(sq, sq.has)
+			sq.setMask(sq.has)
 		}
 	}
 	return min(nextMS, l.nextMS)
@@ -249,39 +257,57 @@ func (l *throttled) removeTenant(t *tenantFlows, p *permits.Shard) {
 }
 
 // recheckLimits decides again what is throttled, after the shard's limits have been loaded.
-func (ix *Index) recheckLimits(sh *Shard) {
+func (lm *Limiter) recheckLimits(sh *Shard) {
 	clear(sh.throttled.queues)
 	clear(sh.throttled.tenants)
 	clear(sh.throttled.flows)
 	clear(sh.throttled.rated)
-	ix.reserved.Prune(sh.permits)
+	lm.reserved.Prune(sh.permits)
 	for _, lvl := range sh.Levels() {
 		for _, prefix := range slices.Sorted(maps.Keys(lvl.flows)) {
-			ix.updateFlow(lvl, lvl.flows[prefix])
+			lvl.updateFlow(lvl.flows[prefix])
 		}
 	}
 }
 
 // shareLastToken is called after a tenant is picked. If at most one of its tokens is left, its other queues miss a start. A queue counts
 // only if it has work and workers that may be busy; on a manual clock, work takes no time and none counts.
-func (ix *Index) shareLastToken(sq *shardQueue, tenant string) {
+func (lm *Limiter) shareLastToken(sq *shardQueue, tenant string) {
 	sh, name := sq.shard, permits.Tenant(tenant)
 	l := sh.permits.Limits(name)
 	if l == nil {
 		return
 	}
-	nowMS := ix.cfg.NowMS()
+	nowMS := lm.cfg.NowMS()
 	if left, _ := sh.permits.Available(name, l, nowMS); left > 1 {
 		return
 	}
-	ix.reserved.End(tenant, l.Rate, nowMS)
-	waiting, now := make([]string, 0, 8), ix.cfg.Clock()
+	lm.reserved.End(tenant, l.Rate, nowMS)
+	waiting, now := make([]string, 0, 8), lm.cfg.Clock()
 	for t, lvl := range sh.throttled.rated[tenant] {
 		w := lvl.sq.queue.workers
-		if !ix.cfg.ClockStands && len(t.offers) > 0 && (w.HasWorkers(now) || w.RecentlyPolled(now, timing.BusyMemory)) {
+		if !lm.cfg.ClockStands && len(t.offers) > 0 && (w.HasWorkers(now) || w.RecentlyPolled(now, timing.BusyMemory)) {
 			waiting = append(waiting, lvl.sq.queue.name)
 		}
 	}
 	sh.permits.CountMissed(tenant, sq.queue.name, waiting)
-	ix.updateRated(sh, tenant)
+	lm.updateRated(sh, tenant)
+}
+
+// atLimit reports whether a class that was last throttled at throttledMS (0 for never) counts as being at its limit.
+func (lm *Limiter) atLimit(throttledMS int64) bool {
+	return throttledMS != 0 && lm.cfg.NowMS()-throttledMS < timing.AtLimitMS
+}
+
+// unpick rechecks the work that was throttled because of an execution that was picked, and may not have been leased.
+func (lm *Limiter) unpick(t *pick) {
+	if !t.counted {
+		return
+	}
+	sq := t.level.sq
+	sq.shard.throttled.changed = true
+	lm.cfg.WakePlanner()
+	if sq.limitsKeys() {
+		lm.updateKey(sq, allRanks, t.tenant, t.fairnessKey)
+	}
 }

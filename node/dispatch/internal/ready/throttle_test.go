@@ -16,11 +16,11 @@ func TestThrottledWorkIsNotLost(t *testing.T) {
 	ref := fsm.ReadyRef{Key: fsm.ReadyKey(&storagev1.Execution{
 		Tenant: "t", JobId: "j", Template: &storagev1.Template{Queue: "q"},
 	}), Queue: "q", Tenant: "t"}
-	m.ix.Add(m.sh, ref)
+	m.sh.Add(&ref)
 	if len(m.sh.throttled.queues) != 1 {
 		t.Fatalf("%d queues are held back, without permits", len(m.sh.throttled.queues))
 	}
-	m.ix.Remove(m.sh, ref.Key)
+	m.sh.remove(ref.Key)
 	if len(m.sh.throttled.queues) != 0 || len(m.sh.queues) != 0 {
 		t.Errorf("%d queues are held back, %d known: nothing is left", len(m.sh.throttled.queues), len(m.sh.queues))
 	}
@@ -39,7 +39,7 @@ func TestPermitsOfTenantAndQueueMeet(t *testing.T) {
 		}
 		m.sh.permits.Set(tenant, granted)
 		m.add(readyRef(t, "q", "t", "", "j"))
-		if w := m.sh.demand(tenant, m.ix.waitingTenants(m.sh, map[permits.Name]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
+		if w := m.sh.demand(tenant, m.ix.Limiter.waitingTenants(m.sh, map[permits.Name]bool{tenant: true})); !w.Parts || w.OldestMS != oldestMS {
 			t.Errorf("with %d parts it wants %+v", parts, w)
 		}
 	}

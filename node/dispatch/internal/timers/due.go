@@ -1,110 +1,193 @@
 package timers
 
 import (
-	"bytes"
 	"iter"
 	"time"
 
-	"github.com/RaduBerinde/btreemap"
-
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/node/internal/backlog"
 )
 
-// maxUnsorted bounds dueSet.unsorted.
-const maxUnsorted = 4096
+const (
+	// timerBytes is the memory of a timer with a short key, including its entries in the table's buckets and in its flow. It is the unit of
+	// Limits.Waiting.
+	timerBytes = 160
+	// flowBytes is the memory of a flow, without its prefix.
+	flowBytes = 400
+	// longKeyBytes is the additional memory of a timer with a long key, without that key.
+	longKeyBytes = 64
+)
 
 // dueSet holds the admitted timers. Each is either urgent or waits in the list of its queue.
 type dueSet struct {
-	// jobs counts those that a claim can pick, including urgent ones. Most are picked at once, so they are in unsorted, which may also
-	// have removed ones, until byReadyKey is needed.
-	jobs       int
-	byReadyKey *btreemap.BTreeMap[[]byte, *Timer]
-	unsorted   []*Timer
-	urgent     list
-	// queues has the values of byQueue in a deterministic order. Select drops the empty ones.
-	byQueue map[string]*queueList
-	queues  []*queueList
-	weight  int
-	counts  counts
+	urgent list
+	// queues holds the queues that have waiting timers, in a deterministic order. Select drops the empty ones.
+	queues []*queueList
+	// bytes estimates the memory of the timers and their flows.
+	bytes int
+	// jobs counts the timers that are offered to claims, including urgent ones. byKind counts those of them that are stored.
+	jobs   int
+	byKind backlog.Timers
+	// changed and untallied list the flows that Changes and Tally have yet to report.
+	changed, untallied []*Flow
 }
 
-type queueList struct {
-	name string
-	list
-}
-
-func newDueSet() dueSet {
-	const degree = 16
-	return dueSet{
-		byReadyKey: btreemap.New[[]byte, *Timer](degree, bytes.Compare), byQueue: map[string]*queueList{},
-		counts: counts{byTenant: map[string]*int64{}},
-	}
-}
-
-func (s *dueSet) add(t *Timer, waits bool) {
-	if s.weight += t.weight(); t.ReadyKey != nil {
-		if len(s.unsorted) == maxUnsorted {
-			s.sorted()
+// Admit makes due the next timers that Notice has found, up to limit. A job waits for a worker if the due set has room and mustFire
+// returns false for it. Every other timer is urgent.
+func (ix *Index) Admit(limit int, mustFire func(*Flow, fsm.TimerKind) bool) {
+	for ; limit > 0 && ix.CanAdmit(); limit-- {
+		s := ix.arrived.first
+		ix.arrived.remove(&ix.table, s)
+		t := ix.table.at(s)
+		f := ix.flows.byID[t.flow]
+		t.isOffered = f != nil && ix.Limits.Waiting > 0
+		if t.isOffered && t.canWait && ix.due.bytes < ix.Limits.Waiting*timerBytes && !mustFire(f, t.kind()) {
+			ix.addWaiting(f.queue, s)
+		} else {
+			t.state = urgent
+			ix.due.urgent.push(&ix.table, s)
 		}
-		s.unsorted = append(s.unsorted, t)
-		s.jobs++
-		s.counts.add(t, 1)
+		if !t.isOffered {
+			continue
+		}
+		if f.insert(s) {
+			ix.noteNewFirst(f)
+		}
+		ix.count(f, t, 1)
 	}
-	if !waits {
-		s.urgent.push(t)
+}
+
+// CanAdmit reports whether a timer waits for Admit, and no urgent timers have to fire first.
+func (ix *Index) CanAdmit() bool {
+	next, urgent := ix.arrived.first, ix.due.urgent.first
+	if next == 0 || ix.due.urgent.len >= ix.Limits.Urgent {
+		return false
+	}
+	// Picks fire in any order, but an occurrence must stay on its side of a pause's end.
+	return urgent == 0 || (ix.table.at(next).kind() == fsm.TimerPauseEnd) == (ix.table.at(urgent).kind() == fsm.TimerPauseEnd)
+}
+
+func (ix *Index) addWaiting(q *queueList, s slot) {
+	ix.table.at(s).state = waiting
+	q.push(&ix.table, s)
+	if !q.isActive {
+		q.isActive = true
+		ix.due.queues = append(ix.due.queues, q)
+	}
+}
+
+// removeDue takes a timer out of the due set. f is its flow, or nil.
+func (ix *Index) removeDue(s slot, f *Flow) {
+	t := ix.table.at(s)
+	if t.state == urgent {
+		ix.due.urgent.remove(&ix.table, s)
+	} else {
+		f.queue.remove(&ix.table, s)
+	}
+	if !t.isOffered {
 		return
 	}
-	q := s.byQueue[string(t.queue())]
-	if q == nil {
-		q = &queueList{name: string(t.queue())}
-		s.byQueue[q.name], s.queues = q, append(s.queues, q)
+	if !t.isPicked && f.remove(s) {
+		ix.noteNewFirst(f)
 	}
-	q.push(t)
+	ix.count(f, t, -1)
+	t.isOffered, t.isPicked = false, false
 }
 
-func (s *dueSet) remove(t *Timer) {
-	if s.weight -= t.weight(); t.ReadyKey != nil {
-		s.jobs--
-		s.counts.add(t, -1)
+// count records that a job has entered (1) or left (-1) the due set.
+func (ix *Index) count(f *Flow, t *timer, n int) {
+	size := timerBytes
+	if t.keyBytes > inlineKeyBytes {
+		size += longKeyBytes + int(t.keyBytes)
 	}
-	if t.isSorted {
-		s.byReadyKey.Delete(t.ReadyKey)
-		t.isSorted = false
+	if f.jobs == 0 || f.jobs+n == 0 {
+		size += flowBytes + len(f.Prefix)
 	}
-	t.unlink()
+	ix.due.bytes += n * size
+	ix.due.jobs += n
+	f.jobs += n
+	f.added += n
+	f.untallied += n
+	if !f.isUntallied {
+		f.isUntallied = true
+		ix.due.untallied = append(ix.due.untallied, f)
+	}
+	ix.noteChange(f)
+	if !t.isStored() {
+		return
+	}
+	f.tenant.jobs += int64(n)
+	switch t.kind() {
+	case fsm.TimerOneShot:
+		ix.due.byKind.OneShots += int64(n)
+	case fsm.TimerRetry:
+		ix.due.byKind.Retries += int64(n)
+	default:
+		ix.due.byKind.Recurring += int64(n)
+	}
 }
 
-// sorted completes byReadyKey and returns it.
-func (s *dueSet) sorted() *btreemap.BTreeMap[[]byte, *Timer] {
-	for _, t := range s.unsorted {
-		if t.isSorted = t.IsDue(); t.isSorted {
-			s.byReadyKey.ReplaceOrInsert(t.ReadyKey, t)
+// noteNewFirst must be called after a flow's first job has changed, other than by Pick.
+func (ix *Index) noteNewFirst(f *Flow) {
+	f.isFirstChanged = true
+	ix.flows.noteChange(f)
+	ix.noteChange(f)
+}
+
+func (ix *Index) noteChange(f *Flow) {
+	if !f.isChanged {
+		f.isChanged = true
+		ix.due.changed = append(ix.due.changed, f)
+	}
+}
+
+// Changes calls fn for each flow whose jobs have changed since the last call, other than by Pick. added is the change in the number of
+// its due jobs, which include the picked ones. isFirstChanged says whether another job, or none, is now first. fn must not change the index.
+func (ix *Index) Changes(fn func(f *Flow, added int, isFirstChanged bool)) {
+	for _, f := range ix.due.changed {
+		fn(f, f.added, f.isFirstChanged)
+		f.added, f.isChanged, f.isFirstChanged = 0, false, false
+	}
+	clear(ix.due.changed)
+	ix.due.changed = ix.due.changed[:0]
+}
+
+// Tally is Changes for statistics, which are rarely read. Until then, the jobs that come and go cancel each other out.
+func (ix *Index) Tally(fn func(f *Flow, added int)) {
+	for _, f := range ix.due.untallied {
+		if f.untallied != 0 {
+			fn(f, f.untallied)
 		}
+		f.untallied, f.isUntallied = 0, false
 	}
-	clear(s.unsorted)
-	s.unsorted = s.unsorted[:0]
-	return s.byReadyKey
+	clear(ix.due.untallied)
+	ix.due.untallied = ix.due.untallied[:0]
 }
 
-// find returns the due timer with a ready key, or nil.
-func (ix *Index) find(readyKey []byte) *Timer {
-	_, t, _ := ix.due.sorted().Get(readyKey)
-	return t
+// Untallied returns the number of flows that Tally would visit.
+func (ix *Index) Untallied() int { return len(ix.due.untallied) }
+
+// Pick takes the first job of a flow for a claim, and returns it with the size of its lease. The timer stays due until it is removed.
+func (ix *Index) Pick(f *Flow) (_ Ref, leaseBytes int) {
+	s := f.blocks[0][0].slot
+	f.remove(s)
+	ix.flows.noteChange(f)
+	t := ix.table.at(s)
+	t.isPicked = true
+	return ix.table.ref(s), int(t.leaseBytes)
 }
 
-// HasDue reports whether a due timer has the ready key.
-func (ix *Index) HasDue(readyKey []byte) bool { return ix.find(readyKey) != nil }
-
-// Pick marks and returns the due timer that has t's ready key, which is t unless that has been replaced. It returns nil if there is none.
-func (ix *Index) Pick(t *Timer) *Timer {
-	if t.IsRemoved() {
-		t = ix.find(t.ReadyKey)
+// PutBack returns a picked job to its flow, unless its timer has been removed.
+func (ix *Index) PutBack(r Ref) {
+	if !ix.table.has(r) || !ix.table.at(r.slot).isPicked {
+		return
 	}
-	if t == nil || !t.IsDue() {
-		return nil
+	t := ix.table.at(r.slot)
+	t.isPicked = false
+	f := ix.flows.byID[t.flow]
+	if f.insert(r.slot) {
+		ix.noteNewFirst(f)
 	}
-	t.IsPicked = true
-	return t
 }
 
 // Jobs returns the number of due timers that a claim can pick.
@@ -114,55 +197,17 @@ func (ix *Index) Jobs() int { return ix.due.jobs }
 type Backlog struct {
 	Queue string
 	Jobs  int
-	// FirstMS is the due time of the first that was admitted, and Waited how long ago the leader noticed it.
-	FirstMS int64
-	Waited  time.Duration
+	// Waited is how long ago the leader noticed the first that was admitted.
+	Waited time.Duration
 }
 
 // Backlogs yields the queues that have waiting timers.
 func (ix *Index) Backlogs(now time.Time) iter.Seq[Backlog] {
 	return func(yield func(Backlog) bool) {
 		for _, q := range ix.due.queues {
-			if q.len > 0 && !yield(Backlog{q.name, q.len, q.first.AtMS, now.Sub(ix.began) - q.first.noticed}) {
+			if q.len > 0 && !yield(Backlog{q.name, q.len, now.Sub(ix.began) - ix.table.at(q.first).noticed}) {
 				return
 			}
 		}
-	}
-}
-
-// Snapshot is an unchanging view of the due timers that a claim can pick.
-type Snapshot struct {
-	byReadyKey *btreemap.BTreeMap[[]byte, *Timer]
-}
-
-// Snapshot copies nothing. Take it before reading ready rows, or a timer that becomes one in between could be in neither.
-func (ix *Index) Snapshot() Snapshot { return Snapshot{ix.due.sorted().Clone()} }
-
-// Scan is rows.Scan for ready rows, merged with the timers. fn gets either a value or a timer.
-func (s Snapshot) Scan(rows fsm.Reader, start, end []byte, fn func(key, value []byte, t *Timer) bool) {
-	// next is a lower bound on the remaining timers, or nil if there are none.
-	next, more := start, true
-	timersBefore := func(limit []byte) {
-		if next == nil || bytes.Compare(next, limit) > 0 {
-			return
-		}
-		from := btreemap.GE(next)
-		next = nil
-		s.byReadyKey.AscendFunc(from, btreemap.LT(end), func(key []byte, t *Timer) bool {
-			if order := bytes.Compare(key, limit); order > 0 {
-				next = key
-			} else if order < 0 {
-				more = fn(key, nil, t)
-			}
-			return more && next == nil
-		})
-	}
-	rows.Scan(start, end, func(key, value []byte) bool {
-		timersBefore(key)
-		more = more && fn(key, value, nil)
-		return more
-	})
-	if more {
-		timersBefore(end)
 	}
 }

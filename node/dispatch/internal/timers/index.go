@@ -5,10 +5,14 @@
 // An Index has every stored timer whose key is below its frontier. Loads move the frontier forward, and applied entries report the changes
 // below it. Each stage is bounded, and a full one stops those before it.
 //
+// A due job is also in its Flow, from which package ready picks it. A backlog can hold a million of them, so timers are stored in a table
+// without pointers, and are named by a Ref.
+//
 // The package has no clock and does no I/O. Only a Snapshot may be used concurrently with its Index.
 package timers
 
 import (
+	"bytes"
 	"math"
 	"slices"
 	"time"
@@ -21,23 +25,25 @@ import (
 type Limits struct {
 	// HorizonMS is how far ahead timers are loaded, half of it at a time.
 	HorizonMS int64
-	// Scheduled bounds the timers that have not been admitted, Waiting the due ones that wait for a worker, and Urgent those that must fire.
-	Scheduled, Waiting, Urgent int
+	// Scheduled bounds the timers that have not been admitted, and Urgent those that must fire.
+	Scheduled, Urgent int
+	// Waiting bounds the due jobs that wait for a worker. One with a long key or a flow of its own counts as several. If it is 0, no job is
+	// offered to claims.
+	Waiting int
 }
 
 // Index holds the timers of one shard.
 type Index struct {
 	Limits Limits
 
-	began time.Time
-	byKey map[string]*Timer
-	// peak is the largest size of byKey, whose memory does not shrink by itself.
-	peak    int
-	wheel   *wheel.Wheel[*Timer]
+	began   time.Time
+	table   table
+	flows   flowSet
+	wheel   *wheel.Wheel[slot]
 	arrived list
 	due     dueSet
 	// frontier is empty before the first load. frontierMS is its time.
-	frontier   string
+	frontier   []byte
 	frontierMS int64
 	// load is the load in progress, or nil.
 	load *Load
@@ -47,83 +53,114 @@ type Index struct {
 
 // NewIndex returns an index that needs a load.
 func NewIndex(nowMS int64, now time.Time) *Index {
-	return &Index{
-		began: now, caughtUp: now, byKey: map[string]*Timer{}, wheel: wheel.New[*Timer](nowMS), due: newDueSet(), frontierMS: math.MinInt64,
-	}
+	return &Index{began: now, caughtUp: now, table: newTable(), flows: newFlowSet(), wheel: wheel.New[slot](nowMS), frontierMS: math.MinInt64}
 }
 
-// Apply records a change. It returns the timer that it has replaced or removed if that was due, and the one that it has added.
-func (ix *Index) Apply(c *fsm.TimerChange) (wasDue, added *Timer) {
-	if old := ix.byKey[string(c.Key)]; old != nil && ix.Remove(old) {
-		wasDue = old
+// Apply records a change. If that adds a timer to the index, it returns true and the timer's time.
+func (ix *Index) Apply(c *fsm.TimerChange) (atMS int64, isAdded bool) {
+	if old := ix.table.find(c.Key); old != 0 {
+		ix.remove(old)
 	}
 	switch {
-	case string(c.Key) >= ix.frontier:
+	case bytes.Compare(c.Key, ix.frontier) >= 0:
 		ix.load.noteChange(c)
 	case !c.IsRemoved:
-		added = New(c.Key, c.Work())
-		ix.Schedule(added)
+		atMS, isAdded = TimeIn(c.Key[1:]), true
+		ix.schedule(ix.add(c.Key, atMS, c.Work()))
 	}
-	return wasDue, added
+	return atMS, isAdded
 }
 
-// Schedule puts a timer in the wheel, unless the index has its key or has not read that far.
-func (ix *Index) Schedule(t *Timer) {
-	if t.Key >= ix.frontier || ix.byKey[t.Key] != nil {
-		return
+// add stores a timer, which the caller must put in a stage.
+func (ix *Index) add(key []byte, atMS int64, work fsm.TimerWork) slot {
+	s := ix.table.add(key)
+	t := ix.table.at(s)
+	t.atMS, t.leaseBytes, t.canWait, t.isUnblocked = atMS, int32(work.LeaseBytes), work.CanWait, work.UnblockedMS != 0
+	if work.ReadyKey != nil {
+		n := prefixLen(work.ReadyKey)
+		t.flow, t.dueMS = ix.flows.acquire(&ix.table, work.ReadyKey[:n]).id, TimeIn(work.ReadyKey[n:])
 	}
-	ix.byKey[t.Key] = t
-	ix.peak = max(ix.peak, len(ix.byKey))
-	t.state, t.handle = scheduled, ix.wheel.Add(t.AtMS, t)
+	return s
+}
+
+// schedule puts a timer in the wheel.
+func (ix *Index) schedule(s slot) {
+	t := ix.table.at(s)
+	t.state, t.handle = scheduled, ix.wheel.Add(t.atMS, s)
 	if ix.Scheduled() > ix.Limits.Scheduled {
 		ix.shrink()
 	}
 }
 
-// Remove removes a timer that the index has, and reports whether it was due.
-func (ix *Index) Remove(t *Timer) (wasDue bool) {
-	switch wasDue = t.IsDue(); t.state {
+// Remove removes a timer, unless it is already gone.
+func (ix *Index) Remove(r Ref) {
+	if ix.table.has(r) {
+		ix.remove(r.slot)
+	}
+}
+
+func (ix *Index) remove(s slot) {
+	t := ix.table.at(s)
+	f := ix.flows.byID[t.flow]
+	switch t.state {
 	case scheduled:
 		ix.wheel.Cancel(t.handle)
 	case arrived:
-		t.unlink()
-	default:
-		ix.due.remove(t)
+		ix.arrived.remove(&ix.table, s)
+	case waiting, urgent:
+		ix.removeDue(s, f)
 	}
-	delete(ix.byKey, t.Key)
-	t.state = removed
-	return wasDue
+	if f != nil {
+		ix.flows.release(f)
+	}
+	ix.table.remove(s)
 }
 
-// Spilled removes and returns the due timer that has become the ready row with the given key, if there is one.
-func (ix *Index) Spilled(readyKey []byte) *Timer {
-	t := ix.find(readyKey)
-	if t != nil {
-		ix.Remove(t)
-		t.state = spilled
+// Reschedule moves a due timer back to the wheel, after the clock has gone back.
+func (ix *Index) Reschedule(r Ref) {
+	if bytes.Compare(ix.table.key(r.slot), ix.frontier) >= 0 {
+		ix.remove(r.slot)
+		return
 	}
-	return t
+	ix.removeDue(r.slot, ix.flows.byID[ix.table.at(r.slot).flow])
+	ix.schedule(r.slot)
 }
+
+// DueAt returns the time of a timer, and whether it has been admitted and has not been removed since.
+func (ix *Index) DueAt(r Ref) (atMS int64, isDue bool) {
+	if !ix.table.has(r) {
+		return 0, false
+	}
+	t := ix.table.at(r.slot)
+	return t.atMS, t.isDue()
+}
+
+// Key returns the key that names an existing timer in a command. It is valid until the index changes.
+func (ix *Index) Key(r Ref) []byte { return ix.table.key(r.slot) }
 
 // shrink moves the frontier back, to drop the later half of the timers that have not been admitted.
 func (ix *Index) shrink() {
 	nextMS, _ := ix.wheel.Next()
 	all := ix.takeFromWheel(math.MaxInt64)
-	for t := ix.arrived.first; t != nil; t = ix.arrived.first {
-		t.unlink()
-		all = append(all, t)
+	for s := ix.arrived.first; s != 0; s = ix.arrived.first {
+		ix.arrived.remove(&ix.table, s)
+		all = append(all, s)
 	}
-	slices.SortFunc(all, compareKeys)
+	slices.SortFunc(all, ix.table.compareKeys)
 	keep := ix.Limits.Scheduled / 2
-	ix.wheel, ix.frontier, ix.frontierMS = wheel.New[*Timer](nextMS), all[keep].Key, all[keep].AtMS
-	for _, t := range all {
-		delete(ix.byKey, t.Key)
-		ix.Schedule(t)
+	ix.wheel, ix.frontier, ix.frontierMS = wheel.New[slot](nextMS), bytes.Clone(ix.table.key(all[keep])), ix.table.at(all[keep]).atMS
+	for _, s := range all[:keep] {
+		ix.schedule(s)
+	}
+	for _, s := range all[keep:] {
+		t := ix.table.at(s)
+		t.state, t.handle = scheduled, 0
+		ix.remove(s)
 	}
 }
 
-func (ix *Index) takeFromWheel(untilMS int64) (taken []*Timer) {
-	ix.wheel.Advance(untilMS, func(_ int64, t *Timer) { taken = append(taken, t) })
+func (ix *Index) takeFromWheel(untilMS int64) (taken []slot) {
+	ix.wheel.Advance(untilMS, func(_ int64, s slot) { taken = append(taken, s) })
 	return taken
 }
 
@@ -132,57 +169,32 @@ func (ix *Index) Notice(dueMS int64, now time.Time) int {
 	if !ix.IsBehind(dueMS) {
 		ix.caughtUp = now
 	}
-	ix.trim()
+	ix.table.trim()
 	if ix.NextMS() > dueMS {
 		return 0
 	}
-	taken, noticed := ix.takeFromWheel(dueMS), now.Sub(ix.began)
-	slices.SortFunc(taken, compareKeys)
-	for _, t := range taken {
-		t.state, t.noticed = arrived, noticed
-		ix.arrived.push(t)
+	taken := ix.takeFromWheel(dueMS)
+	slices.SortFunc(taken, ix.table.compareKeys)
+	for _, s := range taken {
+		ix.arrive(s, now)
 	}
 	return len(taken)
 }
 
-// trim gives back the memory of a backlog that has drained.
-func (ix *Index) trim() {
-	if large := ix.byKey; ix.peak > 2*ix.Limits.Scheduled && len(large) < min(ix.peak/4, ix.Limits.Scheduled) {
-		ix.byKey, ix.peak = make(map[string]*Timer, len(large)), len(large)
-		for _, t := range large {
-			ix.byKey[t.Key] = t
-		}
-	}
+func (ix *Index) arrive(s slot, now time.Time) {
+	t := ix.table.at(s)
+	t.state, t.noticed = arrived, now.Sub(ix.began)
+	ix.arrived.push(&ix.table, s)
 }
 
-// Expect adds the timer of a job that the next entry creates, as if Notice had found it. It reports whether it did.
-func (ix *Index) Expect(t *Timer, now time.Time) bool {
-	if ix.byKey[t.Key] != nil {
-		return false
+// Expect adds the timer of a job that the next entry creates, as if Notice had found it. It returns false if the job is already expected.
+func (ix *Index) Expect(jobKey []byte, atMS int64, work fsm.TimerWork, now time.Time) (Ref, bool) {
+	if ix.table.find(jobKey) != 0 {
+		return Ref{}, false
 	}
-	ix.byKey[t.Key], t.state, t.noticed = t, arrived, now.Sub(ix.began)
-	ix.arrived.push(t)
-	return true
-}
-
-// Arrived returns the next timer to pass to Admit. It returns nil if there is none, or if urgent timers have to fire first.
-func (ix *Index) Arrived() *Timer {
-	if ix.due.urgent.len >= ix.Limits.Urgent {
-		return nil
-	}
-	// Picks fire in any order, but an occurrence must stay on its side of a pause's end.
-	next, urgent := ix.arrived.first, ix.due.urgent.first
-	if next != nil && urgent != nil && (next.Kind() == fsm.TimerPauseEnd) != (urgent.Kind() == fsm.TimerPauseEnd) {
-		return nil
-	}
-	return next
-}
-
-// Admit makes a timer due. It waits for a worker if mayWait is set and the due set has room, and is otherwise urgent.
-func (ix *Index) Admit(t *Timer, mayWait bool) {
-	t.unlink()
-	t.state = due
-	ix.due.add(t, mayWait && t.canWait && ix.due.weight < ix.Limits.Waiting)
+	s := ix.add(jobKey, atMS, work)
+	ix.arrive(s, now)
+	return ix.table.ref(s), true
 }
 
 // NextMS returns a lower bound on the earliest time in the wheel, or math.MaxInt64 if it is empty.
@@ -197,7 +209,7 @@ func (ix *Index) NextMS() int64 {
 func (ix *Index) Scheduled() int { return ix.wheel.Len() + ix.arrived.len }
 
 // Due returns the number of timers that have been admitted.
-func (ix *Index) Due() int { return len(ix.byKey) - ix.Scheduled() }
+func (ix *Index) Due() int { return ix.table.len - ix.Scheduled() }
 
 // HasAdmittedAll reports whether all timers up to nowMS have been read, and all that were noticed have been admitted.
 func (ix *Index) HasAdmittedAll(nowMS int64) bool {
@@ -212,9 +224,9 @@ func (ix *Index) IsBehind(nowMS int64) bool {
 // Lag returns for how long a timer has been waiting for the leader. Time before the index fell behind does not count.
 func (ix *Index) Lag(nowMS int64, now time.Time) time.Duration {
 	oldestMS := max(0, min(nowMS, ix.frontierMS))
-	for _, t := range []*Timer{ix.arrived.first, ix.due.urgent.first} {
-		if t != nil {
-			oldestMS = min(oldestMS, t.AtMS)
+	for _, s := range []slot{ix.arrived.first, ix.due.urgent.first} {
+		if s != 0 {
+			oldestMS = min(oldestMS, ix.table.at(s).atMS)
 		}
 	}
 	return min(now.Sub(ix.caughtUp), time.Duration(nowMS-oldestMS)*time.Millisecond)

@@ -13,14 +13,19 @@ const maxLoadRows = 2048
 
 // Load reads the next timers after the frontier. Entries may be applied to the index while it does.
 type Load struct {
-	from, until string
+	from, until []byte
 	rows        int
 	// changed holds the latest change of each key in the range since the load began, which overrides what it has read.
 	changed map[string]fsm.TimerChange
 
 	// Read sets these: the timers, and the key at which it stopped.
-	found []*Timer
+	found []storedTimer
 	end   []byte
+}
+
+type storedTimer struct {
+	key  []byte
+	work fsm.TimerWork
 }
 
 // NextLoadMS returns when the index needs a load. It returns math.MaxInt64 while it has no room for one.
@@ -34,7 +39,7 @@ func (ix *Index) NextLoadMS() int64 {
 // BeginLoad starts a load. There may be only one at a time.
 func (ix *Index) BeginLoad(nowMS int64) *Load {
 	ix.load = &Load{
-		from: ix.frontier, until: string(StartKey(nowMS + ix.Limits.HorizonMS + 1)),
+		from: ix.frontier, until: StartKey(nowMS + ix.Limits.HorizonMS + 1),
 		rows: min(maxLoadRows, ix.Limits.Scheduled/4), changed: map[string]fsm.TimerChange{},
 	}
 	return ix.load
@@ -42,15 +47,19 @@ func (ix *Index) BeginLoad(nowMS int64) *Load {
 
 // noteChange records a change at or after the frontier. l may be nil.
 func (l *Load) noteChange(c *fsm.TimerChange) {
-	if l != nil && string(c.Key) < l.until {
+	if l != nil && bytes.Compare(c.Key, l.until) < 0 {
 		l.changed[string(c.Key)] = *c
 	}
 }
 
 // Read reads the timers, of which there are none before lowWaterMS. It does not use the index.
 func (l *Load) Read(rows fsm.Reader, lowWaterMS int64) (err error) {
-	l.end = []byte(l.until)
-	rows.Scan([]byte(max(l.from, string(StartKey(lowWaterMS)))), l.end, func(key, value []byte) bool {
+	start := StartKey(lowWaterMS)
+	if bytes.Compare(l.from, start) > 0 {
+		start = l.from
+	}
+	l.end = l.until
+	rows.Scan(start, l.end, func(key, value []byte) bool {
 		var work fsm.TimerWork
 		if work, err = fsm.ReadTimerWork(rows, key, value); err != nil {
 			return false
@@ -59,7 +68,7 @@ func (l *Load) Read(rows fsm.Reader, lowWaterMS int64) (err error) {
 			l.end = bytes.Clone(key)
 			return false
 		}
-		l.found = append(l.found, New(key, work))
+		l.found = append(l.found, storedTimer{bytes.Clone(key), work})
 		return true
 	})
 	return err
@@ -68,19 +77,23 @@ func (l *Load) Read(rows fsm.Reader, lowWaterMS int64) (err error) {
 // EndLoad adds what the load has read, unless the frontier has moved back meanwhile. It returns the number of rows read.
 func (ix *Index) EndLoad() (read int) {
 	l := ix.load
-	if ix.load, read = nil, len(l.found); ix.frontier != l.from {
+	ix.load, read = nil, len(l.found)
+	if !bytes.Equal(ix.frontier, l.from) {
 		return read
 	}
-	ix.frontier, ix.frontierMS = string(l.end), timeIn(l.end[1:])
-	found := slices.DeleteFunc(l.found, func(t *Timer) bool { return l.changed[t.Key].Key != nil })
-	for key, c := range l.changed {
-		if !c.IsRemoved && key < ix.frontier {
-			found = append(found, New(c.Key, c.Work()))
+	ix.frontier, ix.frontierMS = l.end, TimeIn(l.end[1:])
+	found := slices.DeleteFunc(l.found, func(t storedTimer) bool { return l.changed[string(t.key)].Key != nil })
+	for _, c := range l.changed {
+		if !c.IsRemoved && bytes.Compare(c.Key, ix.frontier) < 0 {
+			found = append(found, storedTimer{c.Key, c.Work()})
 		}
 	}
-	slices.SortFunc(found, compareKeys)
+	slices.SortFunc(found, func(a, b storedTimer) int { return bytes.Compare(a.key, b.key) })
 	for _, t := range found {
-		ix.Schedule(t)
+		// The frontier moves back if the wheel fills up, and the timers that were due when it last did so are still here.
+		if bytes.Compare(t.key, ix.frontier) < 0 && ix.table.find(t.key) == 0 {
+			ix.schedule(ix.add(t.key, TimeIn(t.key[1:]), t.work))
+		}
 	}
 	return read
 }

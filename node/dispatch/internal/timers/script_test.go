@@ -22,7 +22,7 @@ import (
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			s := &script{t: t, rows: memRows{}, index: NewIndex(0, time.UnixMilli(0)), admitted: map[string]*Timer{}}
+			s := &script{t: t, rows: memRows{}, index: NewIndex(0, time.UnixMilli(0))}
 			s.machine = fsm.Open(1, s.rows)
 			s.index.Limits = Limits{HorizonMS: 1000, Scheduled: 100, Waiting: 100, Urgent: 100}
 			d.MaybeScanArgs(t, "scheduled", &s.index.Limits.Scheduled)
@@ -70,8 +70,7 @@ type script struct {
 	nowMS    int64
 	index    *Index
 	snapshot Snapshot
-	// admitted holds the first timer of each job that became due.
-	admitted map[string]*Timer
+	picked   []Ref
 }
 
 func (s *script) run(words []string) {
@@ -103,10 +102,7 @@ var jobCommands = map[string]func(s *script, job string){
 	"fire": func(s *script, job string) {
 		s.apply(&storagev1.Command{Advance: &storagev1.Advance{Timers: [][]byte{fsm.JobKey("t", job)}}})
 	},
-	"pick": func(s *script, job string) {
-		s.printf("pick %s: %t", job, s.index.Pick(s.admitted[job]) != nil)
-	},
-	"expedite": func(s *script, job string) { s.index.Expedite(func(t *Timer) bool { return jobOf(t.ReadyKey) == job }) },
+	"retry": (*script).retry,
 }
 
 var commands = map[string]func(s *script, args []string){
@@ -122,11 +118,33 @@ var commands = map[string]func(s *script, args []string){
 	"tick": func(s *script, args []string) {
 		s.nowMS = s.number(args[0])
 		s.index.Notice(s.nowMS, s.now())
-		for t := s.index.Arrived(); t != nil; t = s.index.Arrived() {
-			if s.index.Admit(t, true); s.admitted[jobOf(t.ReadyKey)] == nil {
-				s.admitted[jobOf(t.ReadyKey)] = t
-			}
+		s.index.Admit(math.MaxInt, func(*Flow, fsm.TimerKind) bool { return false })
+	},
+	// pick QUEUE picks the queue's first job, and put-back returns all picks.
+	"pick": func(s *script, args []string) {
+		timer, _ := s.index.Pick(s.flowOf(args[0]))
+		s.picked = append(s.picked, timer)
+		s.printf("pick %s", s.jobOf(timer.slot))
+	},
+	"put-back": func(s *script, _ []string) {
+		for _, timer := range s.picked {
+			s.index.PutBack(timer)
 		}
+	},
+	"expedite": func(s *script, args []string) {
+		s.index.Expedite(func(f *Flow, _ fsm.TimerKind) bool { return f.Queue == args[0] })
+	},
+	"flow": func(s *script, args []string) {
+		var jobs []string
+		for _, job := range slices.Concat(s.flowOf(args[0]).blocks...) {
+			jobs = append(jobs, s.jobOf(job.slot))
+		}
+		s.printf("flow %v", jobs)
+	},
+	"changes": func(s *script, _ []string) {
+		s.index.Changes(func(f *Flow, added int, isFirstChanged bool) {
+			s.printf("%s: %+d, first changed: %t", f.Queue, added, isFirstChanged)
+		})
 	},
 	"show":   (*script).show,
 	"select": (*script).selectTimers,
@@ -134,22 +152,16 @@ var commands = map[string]func(s *script, args []string){
 		s.printf("behind: %t, lag %v", s.index.IsBehind(s.nowMS), s.index.Lag(s.nowMS, s.now()))
 	},
 	"memory": func(s *script, _ []string) {
-		s.printf("map sized for %d, due weight %d, %d queues", s.index.peak, s.index.due.weight, len(s.index.due.byQueue))
+		s.printf("%d due bytes, %d queues", s.index.due.bytes, len(s.index.due.queues))
 	},
 	"snapshot": func(s *script, _ []string) { s.snapshot = s.index.Snapshot() },
-	// scan QUEUE LIMIT shows ready rows in parentheses.
-	"scan": func(s *script, args []string) {
+	// listed shows the queue and the due time of each flow in the snapshot.
+	"listed": func(s *script, _ []string) {
 		var found []string
-		prefix := fsm.ReadyQueuePrefix(args[0])
-		s.snapshot.Scan(s.rows, prefix, fsm.PrefixEnd(prefix), func(key, _ []byte, t *Timer) bool {
-			name := jobOf(key)
-			if t == nil {
-				name = "(" + name + ")"
-			}
-			found = append(found, name)
-			return int64(len(found)) < s.number(args[1])
-		})
-		s.printf("scan %v", found)
+		for prefix, dueMS, ok := s.snapshot.First(""); ok; prefix, dueMS, ok = s.snapshot.First(prefix + "\x00") {
+			found = append(found, fmt.Sprint(prefix[1:2], dueMS))
+		}
+		s.printf("listed %v", found)
 	},
 }
 
@@ -164,17 +176,32 @@ func (s *script) number(text string) int64 {
 	return n
 }
 
-func jobOf(readyKey []byte) string {
-	ref, err := fsm.DecodeReady(readyKey)
-	if err != nil {
+func (s *script) jobOf(timer slot) string {
+	t := s.index.table.at(timer)
+	if t.flow == 0 {
 		return "other"
 	}
-	return fmt.Sprint(ref.Queue, ref.NominalMS)
+	return fmt.Sprint(s.index.flows.byID[t.flow].Queue, t.dueMS)
+}
+
+func (s *script) flowOf(queue string) *Flow {
+	return s.index.Flow(string(fsm.ReadyStreamPrefix(queue, 0, "t", "")))
+}
+
+// retry leases a due job, and fails it so that it is due again after a millisecond.
+func (s *script) retry(job string) {
+	claim := &storagev1.Claim{ClaimId: job, Queues: []string{job[:1]}, Picks: [][]byte{fsm.JobKey("t", job)}}
+	lease := s.apply(&storagev1.Command{Claim: claim}).Leases[0]
+	s.apply(&storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{
+		{ExecutionId: fsm.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED},
+	}}})
 }
 
 // create adds padding to the job's tenant and fairness key.
 func (s *script) create(job, padding string) {
-	template := &storagev1.Template{Queue: job[:1], FairnessKey: padding}
+	template := &storagev1.Template{Queue: job[:1], FairnessKey: padding, Retry: &storagev1.RetryPolicy{
+		MaxAttempts: 2, FirstDelayMs: 1, FactorThousandths: 1000, MaxDelayMs: 1,
+	}}
 	if template.Queue == "u" {
 		template.StartDeadlineMs = 60_000
 	}
@@ -183,18 +210,16 @@ func (s *script) create(job, padding string) {
 	}}}})
 }
 
-func (s *script) apply(c *storagev1.Command) {
+func (s *script) apply(c *storagev1.Command) fsm.Result {
 	s.entries++
 	results, effects := s.machine.Apply(s.rows, s.entries, &storagev1.Entry{Term: 1, StampMs: max(1, s.nowMS), Commands: []*storagev1.Command{c}})
 	if r := results[0]; r.Refusal != nil || len(r.Items) > 0 && r.Items[0].Refusal != nil {
 		s.t.Fatalf("%v was refused: %+v", c, r)
 	}
-	for _, ref := range effects.Ready {
-		s.index.Spilled(ref.Key)
-	}
 	for i := range effects.TimerChanges {
 		s.index.Apply(&effects.TimerChanges[i])
 	}
+	return results[0]
 }
 
 func (s *script) read() {
@@ -206,12 +231,12 @@ func (s *script) read() {
 // checkMirror checks that the index has every row below its frontier, and no timer without a row.
 func (s *script) checkMirror() {
 	for key := range s.rows {
-		if key[0] == fsm.KindTimer && key < s.index.frontier && s.index.byKey[key] == nil {
+		if key[0] == fsm.KindTimer && key < string(s.index.frontier) && s.index.table.find([]byte(key)) == 0 {
 			s.t.Fatalf("the index lacks %q", key)
 		}
 	}
-	for key := range s.index.byKey {
-		if s.rows[key] == nil {
+	for _, timer := range s.index.table.all() {
+		if key := s.index.table.key(timer); s.rows[string(key)] == nil {
 			s.t.Fatalf("%q has no row", key)
 		}
 	}
@@ -219,12 +244,9 @@ func (s *script) checkMirror() {
 
 func (s *script) show([]string) {
 	stages := map[string][]string{}
-	for _, t := range slices.SortedFunc(maps.Values(s.index.byKey), compareKeys) {
-		stage := [...]string{scheduled: "scheduled", arrived: "arrived", due: "waiting"}[t.state]
-		if t.list == &s.index.due.urgent {
-			stage = "urgent"
-		}
-		stages[stage] = append(stages[stage], jobOf(t.ReadyKey))
+	for _, timer := range s.index.table.all() {
+		stage := [...]string{scheduled: "scheduled", arrived: "arrived", waiting: "waiting", urgent: "urgent"}[s.index.table.at(timer).state]
+		stages[stage] = append(stages[stage], s.jobOf(timer))
 	}
 	for _, stage := range []string{"waiting", "urgent", "arrived", "scheduled"} {
 		if jobs := stages[stage]; jobs != nil {
@@ -240,7 +262,7 @@ func (s *script) selectTimers(args []string) {
 	selection := s.index.Select(s.now(), 100*time.Millisecond, int(s.number(args[0])), func(queue string) Demand { return demands[queue] })
 	var jobs []string
 	for _, t := range selection.Fire {
-		jobs = append(jobs, jobOf(t.ReadyKey))
+		jobs = append(jobs, s.jobOf(t.slot))
 	}
 	sleep := "indefinitely"
 	if selection.Sleep != math.MaxInt64 {

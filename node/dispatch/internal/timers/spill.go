@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
 )
 
 // Demand says what a queue's due jobs are waiting for, which decides when they are spilled into ready rows. A spill costs two key writes
@@ -22,7 +24,7 @@ const (
 // Selection is the result of Select.
 type Selection struct {
 	// Fire lists the timers to fire now, in key order.
-	Fire []*Timer
+	Fire []Ref
 	// Postponed is the longest wait of a job whose spill is postponed, or 0.
 	Postponed time.Duration
 	// Sleep is the time after which the selection may be different.
@@ -33,20 +35,22 @@ type Selection struct {
 func (ix *Index) Select(now time.Time, grace time.Duration, limit int, demandOf func(queue string) Demand) Selection {
 	s, clock := Selection{Sleep: math.MaxInt64}, now.Sub(ix.began)
 	take := func(l *list, after time.Duration) {
-		for t := l.first; t != nil && len(s.Fire) < limit; t = t.next {
+		for next := l.first; next != 0 && len(s.Fire) < limit; {
+			t := ix.table.at(next)
 			if rest := t.noticed + after - clock; after > 0 && rest > 0 {
 				s.Sleep = min(s.Sleep, rest)
 				return
 			}
-			if !t.IsPicked {
-				s.Fire = append(s.Fire, t)
+			if !t.isPicked {
+				s.Fire = append(s.Fire, ix.table.ref(next))
 			}
+			next = t.next
 		}
 	}
 	take(&ix.due.urgent, 0)
 	ix.due.dropEmptyQueues()
 	for _, q := range ix.due.queues {
-		switch demand, waited := demandOf(q.name), clock-q.first.noticed; {
+		switch demand, waited := demandOf(q.name), clock-ix.table.at(q.first).noticed; {
 		case demand == NoWorkers:
 			take(&q.list, 0)
 		case demand == Saturated && waited >= grace:
@@ -55,27 +59,27 @@ func (ix *Index) Select(now time.Time, grace time.Duration, limit int, demandOf 
 			take(&q.list, grace)
 		}
 	}
-	slices.SortFunc(s.Fire, compareKeys)
+	slices.SortFunc(s.Fire, func(a, b Ref) int { return ix.table.compareKeys(a.slot, b.slot) })
 	return s
 }
 
 func (s *dueSet) dropEmptyQueues() {
 	s.queues = slices.DeleteFunc(s.queues, func(q *queueList) bool {
-		if q.len == 0 {
-			delete(s.byQueue, q.name)
-		}
-		return q.len == 0
+		q.isActive = q.len > 0
+		return !q.isActive
 	})
 }
 
 // Expedite makes the waiting timers that match urgent.
-func (ix *Index) Expedite(match func(*Timer) bool) {
+func (ix *Index) Expedite(match func(*Flow, fsm.TimerKind) bool) {
 	for _, q := range ix.due.queues {
-		for next := q.first; next != nil; {
-			t := next
-			if next = t.next; match(t) {
-				t.unlink()
-				ix.due.urgent.push(t)
+		for next := q.first; next != 0; {
+			s, t := next, ix.table.at(next)
+			next = t.next
+			if match(ix.flows.byID[t.flow], t.kind()) {
+				q.remove(&ix.table, s)
+				t.state = urgent
+				ix.due.urgent.push(&ix.table, s)
 			}
 		}
 	}

@@ -2,32 +2,43 @@ package timers
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
-	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/wheel"
 )
 
-// Timer is a stored timer. Its exported fields never change, except for IsPicked.
-type Timer struct {
-	// Key names the timer in a command. It is the key of the job if that is not created yet.
-	Key  string
-	AtMS int64
-	// ReadyKey and LeaseBytes are those of fsm.TimerWork.
-	ReadyKey   []byte
-	LeaseBytes int32
-	// IsPicked means that a claim in flight names the timer.
-	IsPicked bool
+// Ref names a timer of an Index. It stays safe to use after the timer has been removed. The zero Ref names none.
+type Ref struct {
+	slot       slot
+	generation uint32
+}
 
-	canWait, isUnblocked, isSorted bool
-	state                          state
-	handle                         wheel.Handle
+// inlineKeyBytes fills a timer up to 128 bytes. It fits the key of a job whose tenant and id have 52 bytes together.
+const inlineKeyBytes = 64
+
+// timer is the copy of a stored timer. It has no pointers, so the garbage collector does not visit a backlog.
+type timer struct {
+	// atMS is when the timer fires, and dueMS orders its job within its flow. They differ for a retry, which keeps its job's position.
+	atMS, dueMS int64
 	// noticed is when the timer left the wheel, counted from Index.began.
-	noticed    time.Duration
-	list       *list
-	prev, next *Timer
+	noticed time.Duration
+	handle  wheel.Handle
+	// prev and next link a list, and sameHash the timers in one of the table's buckets.
+	prev, next, sameHash slot
+	generation           uint32
+	// flow is 0 if the timer starts nothing that a worker can take.
+	flow flowID
+	// leaseBytes is that of fsm.TimerWork.
+	leaseBytes int32
+	keyBytes   uint16
+	state      state
+	// isOffered means that the job has been added to its flow, and isPicked that a claim in flight has taken it from there.
+	canWait, isUnblocked, isOffered, isPicked bool
+	// key is the timer's key, or its start if it is longer. For a job that is not created yet, it is the job's key.
+	key [inlineKeyBytes]byte
 }
 
 type state uint8
@@ -35,94 +46,76 @@ type state uint8
 const (
 	scheduled state = iota
 	arrived
-	due
-	spilled
-	removed
+	// waiting and urgent timers are due. The first wait for a worker, and the others must fire.
+	waiting
+	urgent
 )
 
-// New returns the timer that is stored at key.
-func New(key []byte, work fsm.TimerWork) *Timer { return NewAt(key, timeIn(key[1:]), work) }
+func (t *timer) isDue() bool { return t.state >= waiting }
 
-// NewAt is New for a key that does not hold the time.
-func NewAt(key []byte, atMS int64, work fsm.TimerWork) *Timer {
-	return &Timer{
-		Key: string(key), AtMS: atMS, ReadyKey: work.ReadyKey, LeaseBytes: int32(work.LeaseBytes),
-		canWait: work.CanWait, isUnblocked: work.UnblockedMS != 0,
-	}
-}
+// isStored reports whether the timer has a row.
+func (t *timer) isStored() bool { return t.key[0] != fsm.KindJob }
 
-// IsDue reports whether the timer has been admitted, and has not fired since.
-func (t *Timer) IsDue() bool { return t.state == due }
-
-// IsRemoved reports whether the timer is gone, without leaving a ready row under its ReadyKey.
-func (t *Timer) IsRemoved() bool { return t.state == removed }
-
-// Kind returns what the timer does.
-func (t *Timer) Kind() fsm.TimerKind {
-	if t.Key[0] == fsm.KindJob {
+func (t *timer) kind() fsm.TimerKind {
+	if !t.isStored() {
 		return fsm.TimerOneShot
 	}
-	return fsm.TimerKind(t.Key[1+8])
+	return fsm.TimerKind(t.key[1+8])
 }
 
-// UnblockedMS is that of fsm.TimerWork.
-func (t *Timer) UnblockedMS() int64 {
-	if t.isUnblocked {
-		return t.AtMS
+// compareKeys orders timers as they are stored.
+func (tb *table) compareKeys(a, b slot) int {
+	if order := cmp.Compare(tb.at(a).atMS, tb.at(b).atMS); order != 0 {
+		return order
 	}
-	return 0
+	return bytes.Compare(tb.key(a), tb.key(b))
 }
 
-// Ref describes the timer's execution as if it were ready. The timer must have a ReadyKey.
-func (t *Timer) Ref() fsm.ReadyRef {
-	ref, _ := fsm.DecodeReady(t.ReadyKey) // the state machine has encoded it
-	ref.LeaseBytes, ref.UnblockedMS = int(t.LeaseBytes), t.UnblockedMS()
-	return ref
+// jobName returns the part of a job's timer key that begins with its tenant and id.
+func (tb *table) jobName(s slot) []byte {
+	if tb.at(s).isStored() {
+		return tb.key(s)[1+8+1:]
+	}
+	return tb.key(s)[1:]
 }
-
-func (t *Timer) queue() []byte { return t.ReadyKey[1:bytes.IndexByte(t.ReadyKey, 0)] }
-
-// weight is the timer's memory, in units of a timer with names of ordinary length.
-func (t *Timer) weight() int { return 1 + (len(t.Key)+len(t.ReadyKey))/256 }
-
-func compareKeys(a, b *Timer) int { return strings.Compare(a.Key, b.Key) }
 
 // StartKey returns the key prefix of the timers that are due at ms.
 func StartKey(ms int64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{fsm.KindTimer}, uint64(ms)^1<<63)
 }
 
-func timeIn(b []byte) int64 { return int64(binary.BigEndian.Uint64(b) ^ 1<<63) }
+// TimeIn decodes the time at the start of b, which is part of a key.
+func TimeIn(b []byte) int64 { return int64(binary.BigEndian.Uint64(b) ^ 1<<63) }
 
 // list is a first-in, first-out list from which any timer can be removed. A timer is in at most one.
 type list struct {
-	first, last *Timer
+	first, last slot
 	len         int
 }
 
-func (l *list) push(t *Timer) {
-	if t.list, t.prev = l, l.last; l.last == nil {
-		l.first = t
+func (l *list) push(tb *table, s slot) {
+	tb.at(s).prev = l.last
+	if l.last == 0 {
+		l.first = s
 	} else {
-		l.last.next = t
+		tb.at(l.last).next = s
 	}
-	l.last = t
+	l.last = s
 	l.len++
 }
 
-// unlink removes the timer from its list.
-func (t *Timer) unlink() {
-	l := t.list
-	if t.prev == nil {
+func (l *list) remove(tb *table, s slot) {
+	t := tb.at(s)
+	if t.prev == 0 {
 		l.first = t.next
 	} else {
-		t.prev.next = t.next
+		tb.at(t.prev).next = t.next
 	}
-	if t.next == nil {
+	if t.next == 0 {
 		l.last = t.prev
 	} else {
-		t.next.prev = t.prev
+		tb.at(t.next).prev = t.prev
 	}
 	l.len--
-	t.list, t.prev, t.next = nil, nil, nil
+	t.prev, t.next = 0, 0
 }

@@ -124,6 +124,56 @@ func TestAReadyExecutionIsFoundAfterItsJobsJitterHasChanged(t *testing.T) {
 	}
 }
 
+func TestAReadyExecutionIsFoundIfItsJitterChangedAtLevel4(t *testing.T) {
+	s := newJitterShard(t, 4, unchanged)
+	s.fireRuns(1)
+	s.apply(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{
+		Tenant: "tenant", JobId: "a", Fields: []string{"schedule"}, Schedule: jitterSchedule(100),
+	}})
+	s.apply(raiseTo(MaxLevel))
+	s.apply(&storagev1.Command{Housekeep: &storagev1.Housekeep{}})
+	s.expectOrder("adcb") // the row of job a keeps its key
+}
+
+func TestTheReadyExecutionOfADeletedJobIsFoundAfterItsIDIsReused(t *testing.T) {
+	s := newJitterShard(t, MaxLevel, unchanged)
+	s.fireRuns(1)
+	s.apply(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "tenant", JobId: "a"}})
+	create := createMany(0, 1, 0)
+	job := create.CreateJobs.Items[0]
+	job.JobId, job.Schedule, job.Hash = "a", jitterSchedule(100), []byte("another request.")
+	s.apply(create)
+	s.expectOrder("dcba")
+}
+
+func TestOccurrencesSkipTheJitteredRowsOfOtherJobs(t *testing.T) {
+	s := newJitterShard(t, MaxLevel, unchanged)
+	others := createMany(0, MaxBatch, 0)
+	for i, job := range others.CreateJobs.Items {
+		job.Schedule = jitterSchedule(int64(i + 1))
+	}
+	s.apply(others)
+	s.now = epochMS + 4*jitterIntervalMS
+	for s.apply(&storagev1.Command{Advance: &storagev1.Advance{}}).MoreDue {
+		s.s.resetCounts()
+	}
+	counter := &seekCounter{Reader: s.s}
+	page, _ := ReadOccurrences(counter, OccurrenceQuery{Tenant: "tenant", JobID: "a", ToMS: s.now, NowMS: s.now}, nil, 100)
+	if len(page.List) != 4 || page.Next != nil || counter.seeks > 50 {
+		t.Errorf("%d seeks found %v, and the next page is at %q", counter.seeks, shown(page.List), page.Next)
+	}
+}
+
+type seekCounter struct {
+	Reader
+	seeks int
+}
+
+func (c *seekCounter) Scan(start, end []byte, fn func(key, value []byte) bool) {
+	c.seeks++
+	c.Reader.Scan(start, end, fn)
+}
+
 func TestCancellingAJitteredWorkflowRunCancelsItsReadySteps(t *testing.T) {
 	s := newJitterShard(t, MaxLevel, func(job *storagev1.CreateJob) { job.Template.Steps = []*storagev1.Step{{Name: "first"}} })
 	s.fireRuns(1)
@@ -147,21 +197,30 @@ func TestAClaimMakesOnlyTheRunsReadyThatWereDueBeforeItsLastPick(t *testing.T) {
 	}{
 		"jobs with one interval":  {MaxLevel, storagev1.Overlap_OVERLAP_ALLOW, jitterIntervalMS, 0, 0},
 		"one job runs more often": {MaxLevel, storagev1.Overlap_OVERLAP_ALLOW, 4000, 2, 0},
-		"overlapping runs":        {MaxLevel, storagev1.Overlap_OVERLAP_SKIP, jitterIntervalMS, 0, 8},
-		"level 4":                 {4, storagev1.Overlap_OVERLAP_ALLOW, jitterIntervalMS, 8, 0},
+		"overlapping runs":        {MaxLevel, storagev1.Overlap_OVERLAP_SKIP, jitterIntervalMS, 0, 6},
+		"level 4":                 {4, storagev1.Overlap_OVERLAP_ALLOW, jitterIntervalMS, 6, 0},
 	} {
 		s := newJitterShard(t, c.level, func(job *storagev1.CreateJob) {
 			if job.Overlap = c.overlap; job.JobId == "d" {
 				job.Schedule.Every.IntervalMs = c.intervalMS
 			}
 		})
-		s.now += 3 * jitterIntervalMS
+		s.now += 5 * jitterIntervalMS / 2
 		leases := s.apply(claimOf(timerKeys(s.s, func(keys.Timer) bool { return true })...)).Leases
 		ready, _ := s.ready()
 		got := fmt.Sprint(len(leases), len(ready), s.m.Meta().SkippedTotal)
 		if want := fmt.Sprint(4, c.ready, c.skipped); got != want {
 			t.Errorf("%s: the leased, ready and skipped runs are %s, want %s", name, got, want)
 		}
+	}
+}
+
+func TestAClaimLeavesNoRunAsATimerThatIsAboutToBeMissed(t *testing.T) {
+	s := newJitterShard(t, MaxLevel, unchanged)
+	s.now += MissedAfterMS
+	s.apply(claimOf(timerKeys(s.s, func(keys.Timer) bool { return true })...))
+	if old := timerKeys(s.s, func(t keys.Timer) bool { return t.Kind == TimerRecurring && t.AtMS < s.now-MissedAfterMS/2 }); len(old) > 0 {
+		t.Errorf("the timers %q are left", old)
 	}
 }
 

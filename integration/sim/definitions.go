@@ -71,7 +71,9 @@ func (w *crew) schedule() *storagev1.Schedule {
 	case 0, 1:
 		return &storagev1.Schedule{Cron: w.cron()}
 	case 2:
-		return &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: c.between(200, 1500), MaxRuns: uint64(c.between(2, 6))}}
+		every := &storagev1.Every{IntervalMs: c.between(200, 1500), MaxRuns: uint64(c.between(2, 6))}
+		jitterMS := every.IntervalMs % 3 * every.IntervalMs / 3 // none, or a third or two of the interval
+		return &storagev1.Schedule{Every: every, SpreadMs: jitterMS, OffsetMs: jitterMS}
 	case 3:
 		return &storagev1.Schedule{DelayMs: max(0, c.between(-1000, 2000))} // a third run now
 	default:

@@ -97,7 +97,7 @@ func (in *entry) released(rows fsm.Reader) {
 		}
 	}
 	for id, s := range in.s.series {
-		if at, ok := s.next(in.c); ok && at <= in.release.UntilMs && isOld(id) {
+		if at, ok := s.next(in.c); ok && at+s.schedule.GetOffsetMs() <= in.release.UntilMs && isOld(id) {
 			in.c.fail("Q2: shard %d was released without a verdict on %d of %s", in.shard, at, id)
 		}
 	}

@@ -26,7 +26,7 @@ func TestSwitchoversUnderFaults(t *testing.T) {
 	testtier.Slow(t)
 	// Any change to the product alters what a seed does, so the later seeds run only while a required event is missing.
 	const always = 3
-	seeds := []uint64{2, 3, 6, 1, 4, 5, 7, 8, 9, 10}
+	seeds := []uint64{2, 3, 6, 1, 4, 5, 7, 8, 9, 10, 12, 15, 18, 21, 24, 27}
 	required := []Kind{SwitchedOver, SwitchoverReversed, RegionsCut, SplitFinished}
 	if *oneSeed != 0 {
 		seeds = []uint64{*oneSeed}

@@ -41,7 +41,8 @@ const (
 	// MaxHintRows bounds the leader's search for them when a job is deleted.
 	MaxHintRows = 100_000
 	// MaxStreamReads limits the search for ready executions outside their job's own
-	// stream, over all lookups of one read. It covers 10,000 streams of a tenant. See
+	// stream, over all lookups of one read. It covers 10,000 streams of a tenant, or two
+	// thirds as many if the job has jitter, and fewer if that has been changed. See
 	// search.Finder.ready for the consequences.
 	MaxStreamReads = 20_000
 	// MaxListSeeks limits the seeks that a page of a tenant's executions spends on

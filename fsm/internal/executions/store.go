@@ -24,6 +24,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/sequences"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
@@ -64,9 +65,9 @@ func (s *Store) DropWaiting(key []byte) {
 }
 
 func (s *Store) putReady(e *storagev1.Execution) {
+	key := s.assignReadyKey(e)
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_READY
 	e.ReadyMs = s.Tx.Meta.ClockMs
-	key := s.assignReadyKey(e)
 	value := rows.MustEncode(e.MarshalVT())
 	s.Tx.Set(key, value)
 	s.Tx.Meta.Ready++
@@ -81,8 +82,15 @@ func (s *Store) putReady(e *storagev1.Execution) {
 
 // assignReadyKey returns the key that e gets if it becomes ready at the shard's level, and records the key's form in e.
 func (s *Store) assignReadyKey(e *storagev1.Execution) []byte {
-	e.ReadyKeyHasOffset = s.Tx.Meta.Level >= bound.DueOrderLevel && keys.FitsReadyKey(e.OffsetMs)
+	e.ReadyKeyHasOffset = s.Tx.Meta.Level >= bound.DueOrderLevel && keys.FitsReadyKey(e.OffsetMs) && (e.ReadyKeyHasOffset || s.jobKnowsOffset(e))
 	return keys.Ready(e)
+}
+
+// jobKnowsOffset reports whether e would be found under a key with its jitter offset. A job does not remember the offsets that it had below
+// bound.DueOrderLevel.
+func (s *Store) jobKnowsOffset(e *storagev1.Execution) bool {
+	isNew := e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED && !rows.IsStep(e)
+	return isNew || slices.Contains(series.Offsets(rows.ReadJob(s.Tx, e.Tenant, e.JobId)), e.OffsetMs)
 }
 
 // moveReady rewrites the ready row at oldKey under e's current key.

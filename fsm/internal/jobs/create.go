@@ -141,6 +141,9 @@ func (cr *Creator) createWithParent(c *storagev1.CreateJob, parent *storagev1.Pa
 	}
 	if old != nil {
 		cr.keepReceipt(c.Tenant, c.JobId, old)
+		if cr.Tx.Meta.Level >= bound.DueOrderLevel { // the deleted job may still have ready executions
+			j.FormerOffsetsMs = series.FormerOffsets(old, j.Schedule)
+		}
 	}
 	cr.Tx.PutJob(key, j)
 	cr.Tx.Meta.Jobs++

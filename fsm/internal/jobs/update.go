@@ -357,7 +357,7 @@ func (u *update) reschedule(paused bool, oldQueue string) {
 	if u.schedule != nil {
 		j.FirstMs = series.FirstNominal(j)
 		if u.Tx.Meta.Level >= bound.DueOrderLevel {
-			series.RememberOffset(j, u.schedule)
+			j.FormerOffsetsMs = series.FormerOffsets(j, u.schedule)
 		}
 		j.Schedule = u.schedule
 		if !series.IsOneShot(j) {

@@ -335,13 +335,20 @@ func (c *occurrenceLister) stream(prefix []byte, offsetMS int64, most int) {
 	}
 }
 
-// firstPossible skips the nominal times from atMS on that the job's executions cannot have. That saves seeks among jittered cron jobs,
-// which are due at any millisecond, although their nominal times are whole seconds. Triggered executions have no jitter.
+// firstPossible skips the nominal times from atMS on that the executions of a job with jitter cannot have. That saves seeks, because such
+// jobs are due at any millisecond. Triggered executions have no jitter, and can have any time.
 func (c *occurrenceLister) firstPossible(atMS, offsetMS int64) int64 {
-	if j := c.j; j.Schedule.GetCron() == nil || j.WatermarkMs%1000 != 0 || atMS <= j.RedefinedMs || offsetMS == 0 && j.Triggered {
+	j := c.j
+	switch every := j.Schedule.GetEvery(); {
+	case j.Schedule.GetSpreadMs() == 0 || atMS <= j.RedefinedMs || offsetMS == 0 && j.Triggered:
+		return atMS
+	case every != nil:
+		return atMS + series.FloorMod(every.AnchorMs-atMS, every.IntervalMs)
+	case j.Schedule.Cron != nil && j.WatermarkMs%1000 == 0: // cron expressions name whole seconds
+		return atMS + series.FloorMod(-atMS, 1000)
+	default:
 		return atMS
 	}
-	return atMS + series.FloorMod(-atMS, 1000)
 }
 
 // ofJob adds the waiting and queued occurrences that the job's row describes, and sets

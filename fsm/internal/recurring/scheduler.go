@@ -80,9 +80,10 @@ func (s *Scheduler) DecideDue(tenant, jobID string, j *storagev1.Job, d *executi
 		dueTo = min(dueTo, missedTo) // The pause's policy ends there; the next firing uses the job's.
 	}
 	// A claim leases one execution for each pick. The occurrences that were due after all of its picks are not next in line, and are cheaper
-	// to pick as the job's timer than as ready rows. An overlap policy has to see them all, to skip those that overlap.
+	// to pick as the job's timer than as ready rows. That excludes any that could become missed meanwhile. An overlap policy has to see them
+	// all, to skip those that overlap.
 	if toMS, ok := d.PickedToMS(); ok && !series.Blocks(j) {
-		dueTo = min(dueTo, max(missedTo, toMS-series.Offset(j)))
+		dueTo = min(dueTo, max(missedTo+bound.MissedAfterMS/2, toMS-series.Offset(j)))
 	}
 	next, ok := series.Next(j, j.WatermarkMs)
 	if last, any := series.LastUpTo(j, missedTo); ok && any && next <= last {

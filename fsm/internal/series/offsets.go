@@ -11,14 +11,10 @@ import (
 // job's jitter still runs, but is not found by its id until then.
 const MaxFormerOffsets = 8
 
-// RememberOffset records j's jitter offset, if a schedule that is about to replace j's has another.
-func RememberOffset(j *storagev1.Job, next *storagev1.Schedule) {
-	old := Offset(j)
-	if old == next.GetOffsetMs() || !keys.FitsReadyKey(old) {
-		return
-	}
-	others := slices.DeleteFunc(slices.Clone(j.FormerOffsetsMs), func(ms int64) bool { return ms == old || ms == next.GetOffsetMs() })
-	j.FormerOffsetsMs = append([]int64{old}, others[:min(len(others), MaxFormerOffsets-1)]...)
+// FormerOffsets returns the jitter offsets to remember when the schedule next replaces j's.
+func FormerOffsets(j *storagev1.Job, next *storagev1.Schedule) []int64 {
+	former := slices.DeleteFunc(slices.Clone(Offsets(j)), func(ms int64) bool { return ms == next.GetOffsetMs() })
+	return former[:min(len(former), MaxFormerOffsets)]
 }
 
 // Offsets returns the jitter offsets other than 0 that the ready keys of j's executions may hold, the likeliest first. j may be nil.

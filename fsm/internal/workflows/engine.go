@@ -61,7 +61,7 @@ func (en *Engine) advance(id keys.Identity) {
 	}
 	if e != nil {
 		ps.offsetsMS = []int64{e.OffsetMs}
-	} else {
+	} else if en.Tx.Meta.Level >= bound.DueOrderLevel {
 		ps.offsetsMS = series.Offsets(rows.ReadJob(en.Tx, id.Tenant, id.JobID))
 	}
 	en.Tx.Charge(e.SizeVT() + run.SizeVT())

@@ -52,6 +52,9 @@ func ReadTimerWork(r Reader, key, value []byte) (TimerWork, error) {
 	return rows.ReadTimerWork(r, key, value)
 }
 
+// TimerJobKey returns the key of the row from which a recurring job's timer is most likely to fire, or nil for any other timer.
+func TimerJobKey(key, value []byte) []byte { return rows.TimerJobKey(key, value) }
+
 // NewJobWork returns the work of a one-shot job that is about to be created for atMS. Its ready key lacks the incarnation.
 func NewJobWork(c *storagev1.CreateJob, atMS int64) TimerWork {
 	return rows.ScheduledWork(Identity{Tenant: c.Tenant, JobID: c.JobId, NominalMS: atMS}, 0, c.Template)

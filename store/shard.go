@@ -22,8 +22,8 @@ type Shard struct {
 	cached    map[string]*cached
 	timers    timerPages
 	overlay   overlay
-	// missing are the rows that NoteMissing did not find, until the next write is committed.
-	missing  map[string]struct{}
+	// noted are the rows that NoteMissing has read, until the next write is committed. Those that do not exist are nil.
+	noted    map[string][]byte
 	flushed  bool
 	scratch  []pending
 	counters Counters
@@ -43,7 +43,7 @@ type Counters struct {
 func NewShard(engine Engine, shard uint32, cache *Cache) *Shard {
 	return &Shard{
 		committed: NewReader(engine, shard), cache: cache, cached: make(map[string]*cached), timers: timerPages{cache: cache},
-		missing: make(map[string]struct{}),
+		noted: make(map[string][]byte),
 	}
 }
 
@@ -70,8 +70,8 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 		s.counters.CacheHits++
 		return bytes.Clone(p.value(i)), true // so that it does not retain the page
 	}
-	if _, ok := s.missing[string(key)]; ok {
-		return nil, false
+	if value, ok := s.noted[string(key)]; ok {
+		return value, value != nil
 	}
 	if value, ok = s.committed.Get(key); ok {
 		s.readAhead(key)
@@ -79,17 +79,13 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 	return value, ok
 }
 
-// NoteMissing checks now for rows that probably do not exist, so that a later Get need
-// not read the engine. Rows that do exist are read again, and rows written in the
+// NoteMissing reads rows now, so that a Get before the next commit need not read the engine, whether they exist or not. Rows written in the
 // meantime are still found. It reads in key order, in which each seek can continue from the last.
 func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	s.Together(func() {
 		for _, key := range slices.SortedFunc(keys, bytes.Compare) {
-			if s.Holds(key) {
-				continue
-			}
-			if _, ok := s.committed.Get(key); !ok {
-				s.missing[string(key)] = struct{}{}
+			if !s.Holds(key) {
+				s.noted[string(key)], _ = s.committed.Get(key) // within Together, an empty value is not nil
 			}
 		}
 	})
@@ -119,8 +115,8 @@ func (s *Shard) Keep(run fsm.KeyRun) {
 // Holds reports whether Get can return the row without reading the engine.
 func (s *Shard) Holds(key []byte) bool {
 	_, state := s.overlay.get(key)
-	_, missing := s.missing[string(key)]
-	return state != absent || s.cache.has(s.cached, key) || missing
+	_, isNoted := s.noted[string(key)]
+	return state != absent || s.cache.has(s.cached, key) || isNoted
 }
 
 // Scan calls fn for the rows in [start, end) in key order until it returns false. A
@@ -261,7 +257,7 @@ func (s *Shard) Committed() {
 	}
 	if !s.overlay.empty() {
 		s.timers.invalidate(&s.overlay)
-		clear(s.missing)
+		clear(s.noted)
 	}
 	s.overlay.reset()
 	s.flushed = false
@@ -272,7 +268,7 @@ func (s *Shard) Committed() {
 func (s *Shard) Forget() {
 	s.mustNotBeFlushed()
 	s.overlay.reset()
-	clear(s.missing)
+	clear(s.noted)
 	s.cache.forget(s.cached)
 	s.timers.clear()
 }

@@ -30,6 +30,9 @@ type timerPages struct {
 	// A timer from first to last that is in no page is read with up to pageRows others, until budget rows have been read.
 	first, last      []byte
 	pageRows, budget int
+	// The last row that find returned is row lastRow of lastPage, which may be nil.
+	lastPage *page
+	lastRow  int
 	// borrowed is guarded by cache.mu.
 	borrowed int64
 }
@@ -91,11 +94,29 @@ func (t *timerPages) find(key []byte) (*page, int) {
 	if len(t.pages) == 0 || len(key) == 0 || key[0] != fsm.KindTimer {
 		return nil, 0
 	}
-	p := t.pages[max(0, t.locate(key)-1)]
-	if i, ok := sort.Find(len(p.rows), func(i int) int { return bytes.Compare(key, p.key(i)) }); ok && !p.rows[i].isDead {
-		return p, i
+	p, from, to := t.narrow(key)
+	i, ok := sort.Find(to-from, func(i int) int { return bytes.Compare(key, p.key(from+i)) })
+	if !ok || p.rows[from+i].isDead {
+		return nil, 0
 	}
-	return nil, 0
+	t.lastPage, t.lastRow = p, from+i
+	return p, from + i
+}
+
+// narrow returns the rows that may have a key. An entry reads its timers in key order, so that is usually a few after the last.
+func (t *timerPages) narrow(key []byte) (p *page, from, to int) {
+	const nearRows = 32
+	if p = t.lastPage; p != nil {
+		from, to = t.lastRow, min(t.lastRow+nearRows, len(p.rows))
+		if bytes.Compare(key, p.key(from)) >= 0 && bytes.Compare(key, p.key(to-1)) <= 0 {
+			return p, from, to
+		}
+	}
+	if p = t.pages[len(t.pages)-1]; bytes.Compare(key, p.key(len(p.rows)-1)) > 0 {
+		return p, 0, 0
+	}
+	p = t.pages[max(0, t.locate(key)-1)]
+	return p, 0, len(p.rows)
 }
 
 // read adds a page that begins at key, if ReadTimers has announced that key and no page spans it. It reports whether it did.
@@ -173,6 +194,7 @@ func (t *timerPages) invalidate(written *overlay) {
 			}
 		}
 	}
+	t.lastPage = nil
 	for _, p := range halfDead {
 		live := p.compacted()
 		t.cache.lend(&t.borrowed, live.bytes()-p.bytes())
@@ -186,6 +208,6 @@ func (t *timerPages) invalidate(written *overlay) {
 }
 
 func (t *timerPages) clear() {
-	t.pages, t.budget = nil, 0
+	t.pages, t.lastPage, t.budget = nil, nil, 0
 	t.cache.takeBack(&t.borrowed)
 }

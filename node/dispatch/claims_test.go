@@ -199,7 +199,7 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	q := d.ready.Acquire("a")
 	for range 1000 {
 		var c ready.Claim
-		s, _ := q.Slice(q.OpenRanks(), &timing.Alarm{Now: time.Now()})
+		s, _ := q.Slice(q.OpenRanks(), 1, &timing.Alarm{Now: time.Now()})
 		d.ready.Picker.Take(&c, &s, 1, math.MaxInt)
 		d.ready.Picker.PutBack(&c)
 	}

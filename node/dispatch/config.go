@@ -81,8 +81,8 @@ type Proposal struct {
 type Config struct {
 	// Horizon is how far ahead timers are kept in memory; half of it is loaded at a time. Default 60 s.
 	Horizon time.Duration
-	// MaxTimers bounds the due jobs that wait for a worker in memory; further ones become ready. An eighth as many timers are loaded
-	// ahead of their time. Default 1,000,000.
+	// MaxTimers bounds the due jobs that wait for a worker in memory; further ones become ready. A job with a long id or a flow of its
+	// own counts as several. An eighth as many timers are loaded ahead of their time. Default 1,000,000.
 	MaxTimers int
 	// MaxReady bounds the ready keys, flows and tenants in memory. The rest stay in storage. Default 131,072.
 	MaxReady int

@@ -19,6 +19,10 @@ import (
 // costs counts the work of a leader: what the loader and the state machine ask of the storage engine, and what the dispatcher allocates.
 type costs struct{ pointReads, seeks, keyWrites, allocations float64 }
 
+func (c costs) exceed(most costs) bool {
+	return c.pointReads > most.pointReads || c.seeks > most.seeks || c.keyWrites > most.keyWrites || c.allocations > most.allocations
+}
+
 // countingRows counts the loader's reads.
 type countingRows struct {
 	dispatch.Rows
@@ -168,7 +172,7 @@ func TestTheCostsOfABacklogWithManyFlows(t *testing.T) {
 			runs := float64(jobs * c.runs)
 			got := costs{n.costs.pointReads / runs, n.costs.seeks / runs, n.costs.keyWrites / runs, n.costs.allocations / runs}
 			t.Logf("each job costs %+.3v", got)
-			if got.pointReads > c.most.pointReads || got.seeks > c.most.seeks || got.keyWrites > c.most.keyWrites || got.allocations > c.most.allocations {
+			if got.exceed(c.most) {
 				t.Errorf("that is more than %+v", c.most)
 			}
 		})

@@ -14,15 +14,16 @@
 //
 //   - polls holds the waiting polls and the interest of other nodes, and matches polls with work.
 //   - ready caches the executions that are next in line, withholds those that a limit throttles, and picks among the rest.
+//   - scan reads the ready rows that package ready asks for.
 //   - leases finds the active leases of a claim, and queues undelivered ones for release.
-//   - timers mirrors a shard's first timers, and tick decides when they count as due.
+//   - timers mirrors a shard's first timers and sorts the due ones by flow, and tick decides when they count as due.
 //   - fair orders queues, priorities, tenants and fairness keys, and tally counts their executions.
 //   - permits mirrors a shard's share of each limit, and obtains more.
 //   - timing is the table of fixed durations.
 //
 // # How a poll is filled
 //
-// A due job enters the ready index under the key that its ready row would have, so fair queueing picks every lease. A claim that
+// The ready index merges the due jobs of each flow with its ready rows, so fair queueing picks every lease. A claim that
 // picks a timer leases the job without writing that row. Package timers decides when the jobs that no claim picks become ready.
 //
 // Each pass of the planner is a plan, and the commands that a plan proposes to one shard are a round: releases, claims, and an advance

@@ -34,7 +34,7 @@ type QueueStats struct {
 	// Ready is the number of ready executions and due jobs. After a takeover with a deep backlog it may be too low, until the whole
 	// backlog fits in memory.
 	Ready int64
-	// OldestNominalMS is the nominal time of the oldest ready execution in memory, or 0 if there is none. A workflow step, or a
+	// OldestNominalMS is the due time, jitter included, of the oldest ready execution in memory, or 0 if there is none. A workflow step, or a
 	// job that has waited in a sequence, counts from when it became ready.
 	OldestNominalMS int64
 	// Due is the number of those that wait for a worker as timers.
@@ -49,7 +49,7 @@ type Stats struct {
 	Queues map[string]QueueStats
 	// Shards is the number of shards led here, and ShardsReady the number of those that are loaded.
 	Shards, ShardsReady int
-	// Timers is the number of timers in memory that are not due yet. ReadyInMemory is the number of ready keys, flows and tenants in memory.
+	// Timers is the number of timers in memory that are not due yet. ReadyInMemory is the number of keys of ready rows, flows and tenants in memory.
 	Timers, ReadyInMemory int
 	// PollsWaiting is the number of waiting polls, and Leases the number of active leases.
 	PollsWaiting, Leases int

@@ -112,7 +112,7 @@ func (a *Apply) applyEntry(e *raftpb.Entry) error {
 	if err != nil {
 		return err
 	}
-	if (mine == nil || !mine.idsChecked) && slices.ContainsFunc(entry.Commands, createsManyJobs) {
+	if (mine == nil || !mine.isPreread) && slices.ContainsFunc(entry.Commands, createsManyJobs) {
 		r.rows.NoteMissing(newJobKeys(entry))
 	}
 	if first, last, n := namedTimers(entry); n > 1 {

@@ -308,6 +308,22 @@ func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
 	}
 }
 
+func TestPickedRecurringJobsAreReadWhileTheirEntryWaits(t *testing.T) {
+	s := newSolo(t, nil).established()
+	rows, claim := s.core.replicas.byID[1].rows, request("claim")
+	claim.Claim = &storagev1.Claim{}
+	for i := range sortedCheckJobs {
+		key := slices.Concat([]byte{fsm.KindTimer}, make([]byte, 8), []byte{byte(fsm.TimerRecurring)}, fsm.JobKey("t", fmt.Sprint(i))[1:])
+		rows.Set(key, []byte("q"))
+		claim.Claim.Picks = append(claim.Claim.Picks, key)
+	}
+	s.core.Propose(Proposal{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
+	s.turn()
+	if !s.core.CheckNewIDs() || !rows.Holds(fsm.JobKey("t", "7")) {
+		t.Error("a picked job has not been read")
+	}
+}
+
 func TestReadsWaitForTheLeadership(t *testing.T) {
 	s := newSolo(t, nil)
 	s.settle()

@@ -3,8 +3,6 @@ package replica
 import (
 	"encoding/binary"
 	"fmt"
-	"iter"
-	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -23,8 +21,8 @@ type inflightEntry struct {
 	leaderStart bool
 	// relaxed is true if the replica is its group's only member and all the proposals are Relaxed.
 	relaxed bool
-	// idsChecked is true once CheckNewIDs has processed the entry.
-	idsChecked bool
+	// isPreread is true once CheckNewIDs has processed the entry.
+	isPreread bool
 }
 
 // proposer queues commands and turns them into log entries.
@@ -137,41 +135,6 @@ func (pr *proposer) readAhead(r *replica, e *storagev1.Entry) {
 			s := stream{ref.Queue, ref.Tenant, ref.FairnessKey, ref.Priority}
 			if misses[s]++; err == nil && misses[s]%prefetchStride == 1 {
 				pr.cfg.ReadAhead(r.shard, key)
-			}
-		}
-	}
-}
-
-// CheckNewIDs uses idle time to do part of a later turn's work. For one entry that is waiting for the disk or for
-// peers, it checks whether the ids of the new jobs are unused. It reports whether there was such an entry. This is
-// only an optimization and affects no result.
-func (c *Core) CheckNewIDs() bool {
-	for _, r := range c.replicas.worked {
-		if f := r.inflight; f != nil && !f.idsChecked && !r.gone && r.applying == nil && slices.ContainsFunc(f.entry.Commands, createsJobs) {
-			f.idsChecked = true
-			r.rows.NoteMissing(newJobKeys(f.entry))
-			return true
-		}
-	}
-	return false
-}
-
-func createsJobs(cmd *storagev1.Command) bool { return cmd.CreateJobs != nil }
-
-// sortedCheckJobs is the number of new jobs from which it pays to check their ids in key order before applying them.
-const sortedCheckJobs = 32
-
-func createsManyJobs(cmd *storagev1.Command) bool {
-	return len(cmd.GetCreateJobs().GetItems()) >= sortedCheckJobs
-}
-
-func newJobKeys(e *storagev1.Entry) iter.Seq[[]byte] {
-	return func(yield func([]byte) bool) {
-		for _, cmd := range e.Commands {
-			for _, job := range cmd.GetCreateJobs().GetItems() {
-				if !yield(fsm.JobKey(job.GetTenant(), job.GetJobId())) {
-					return
-				}
 			}
 		}
 	}

@@ -63,6 +63,18 @@ func ParseRecurringTimer(value []byte) (queue []byte, phaseMS int64) {
 	return queue, int64(phase)
 }
 
+// TimerJobKey implements fsm.TimerJobKey.
+func TimerJobKey(key, value []byte) []byte {
+	if keys.TimerKindOf(key) != keys.TimerRecurring || key[0] != keys.KindTimer {
+		return nil
+	}
+	job := append([]byte{keys.KindJob}, key[1+8+1:]...)
+	if _, phaseMS := ParseRecurringTimer(value); phaseMS != 0 {
+		return keys.Phase(phaseMS, job)
+	}
+	return job
+}
+
 // workInRecurringTimer returns the work of a timer, or false if its value has no occurrence.
 func workInRecurringTimer(t *keys.Timer, value []byte) (TimerWork, bool) {
 	queue, rest, _ := bytes.Cut(value, []byte{0})

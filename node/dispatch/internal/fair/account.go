@@ -26,6 +26,8 @@ type Account struct {
 	pruneAt  int
 	// activeChildren counts the children that offer work.
 	activeChildren int
+	// span points to Priorities.span of the queue.
+	span *uint64
 	// own is the priority scheduler of a tenant with a rate limit. It is nil until needed.
 	own *Class
 }
@@ -57,7 +59,7 @@ func (a *Account) Child(name string, weight uint32) *Account {
 		if len(a.children) == 0 {
 			a.finest = pickCost
 		}
-		c = &Account{parent: a, name: name}
+		c = &Account{parent: a, name: name, span: a.span}
 		c.weigh(weight)
 		if a.children == nil {
 			a.children = map[string]*Account{}
@@ -123,8 +125,10 @@ func (a *Account) leave() {
 }
 
 // Epoch returns the pass in units of PicksPerEpoch picks of the heaviest sibling, so that no weight buys a longer run
-// of consecutive picks.
-func (a *Account) Epoch() uint64 { return a.pass / (PicksPerEpoch * a.parent.finest) }
+// of consecutive picks. It is rounded down to a multiple of the queue's span; see Priorities.SetClaimSize.
+func (a *Account) Epoch() uint64 {
+	return a.pass / (*a.span * PicksPerEpoch * a.parent.finest) * *a.span
+}
 
 // Missed returns how many of its own picks the class is behind its parent's virtual time.
 func (a *Account) Missed() uint64 { return (max(a.parent.served, a.pass) - a.pass) / a.step }

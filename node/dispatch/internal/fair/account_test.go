@@ -24,7 +24,7 @@ func TestThoseWhoCameOnceAreForgotten(t *testing.T) {
 }
 
 func TestCatchingUpOnMissedPicksIsBounded(t *testing.T) {
-	class := &Account{}
+	class := &Account{span: new(uint64(1))}
 	light, heavy := class.Child("light", 1), class.Child("heavy", MaxWeight)
 	for range 20 {
 		light.Charge()

@@ -32,13 +32,25 @@ type Priorities struct {
 	accounts [Ranks]priorityAccount
 	shares   Shares
 	picks    uint64
+	// span is the number of epochs that count as one.
+	span uint64
+}
+
+// SetClaimSize must be called before the picks of a claim. A large claim is filled in the order of due times for several epochs, so its
+// rows are read and written in the order in which they are stored. Shares then hold over a few such claims.
+//
+// When the span grows, a heap may place an entry too late by up to that span, until the entry is next updated.
+func (l *Priorities) SetClaimSize(picks int) {
+	const picksPerSpan = 200
+	l.span = uint64(max(1, picks/picksPerSpan))
 }
 
 // SetWeights applies the shares of the priorities and the weights of their tenants. It must be called before any other method.
 func (l *Priorities) SetWeights(s Shares, tenants map[string]uint32) {
+	l.span = max(1, l.span)
 	for rank := range l.accounts {
 		c := &l.accounts[rank]
-		c.parent, c.step = &l.root, stepOf(s.Weights[Ranks-1-rank])
+		c.parent, c.span, c.step = &l.root, &l.span, stepOf(s.Weights[Ranks-1-rank])
 		if l.shares.Strict { // passes diverge under strict priorities, which is not a deficit
 			c.pass = max(c.pass, c.parent.served)
 		}

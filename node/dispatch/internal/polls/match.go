@@ -67,7 +67,7 @@ func (t *Table) fill(p *Poll, rounds Rounds, a *timing.Alarm) {
 		if at < 0 {
 			return
 		}
-		switch s, ok := p.queues[at].work.Slice(open, a); {
+		switch s, ok := p.queues[at].work.Slice(open, p.Request.Max, a); {
 		case !ok:
 			p.queues[at].exhausted = t.matches
 		case !p.fits(s.Largest()):

@@ -29,7 +29,7 @@ func TestScripts(t *testing.T) {
 				}
 			case "pick":
 				c = new(Claim)
-				if s, ok := q.Slice(q.OpenRanks(), &timing.Alarm{Now: start}); ok {
+				if s, ok := q.Slice(q.OpenRanks(), num("n"), &timing.Alarm{Now: start}); ok {
 					m.ix.Picker.Take(c, &s, num("n"), math.MaxInt)
 				}
 				for _, p := range c.picks {

@@ -30,7 +30,8 @@ type Shard struct {
 	discovered, serving, dropped bool
 	// missed buffers the executions that become ready before it is discovered.
 	missed missed[fsm.ReadyRef]
-	// waiting counts the ready executions and due jobs; read it with tally. census is nil unless it is still counting, and undercounted means that it stopped early.
+	// waiting counts the ready executions and due jobs; read it with tally. census is nil unless it is still counting, and undercounted
+	// means that it stopped early.
 	waiting      tally.Backlog
 	census       *census
 	recent       recentRows

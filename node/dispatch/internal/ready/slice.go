@@ -56,9 +56,10 @@ func (q *Queue) OpenRanks() (mask uint16) {
 	return mask
 }
 
-// Slice chooses the level and shard of the queue's next picks. open is the result of OpenRanks, and must not be 0. It returns false if
-// the queue should wait for a busy shard instead.
-func (q *Queue) Slice(open uint16, a *timing.Alarm) (Slice, bool) {
+// Slice chooses the level and shard of the queue's next picks, for a poll of the given size. open is the result of OpenRanks, and must
+// not be 0. It returns false if the queue should wait for a busy shard instead.
+func (q *Queue) Slice(open uint16, pollSize int, a *timing.Alarm) (Slice, bool) {
+	q.order.SetClaimSize(pollSize)
 	s := Slice{alarm: a, open: open, rank: q.order.Next(open)}
 	var next *tenantFlows
 	for _, sq := range q.offers {

@@ -190,7 +190,7 @@ func (ix *Index) PutBack(r Ref) {
 	}
 }
 
-// Jobs returns the number of due timers that a claim can pick.
+// Jobs returns the number of due timers that are offered to claims, including those that one has picked.
 func (ix *Index) Jobs() int { return ix.due.jobs }
 
 // Backlog describes the timers of one queue that wait for a worker.

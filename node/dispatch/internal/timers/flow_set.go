@@ -153,7 +153,7 @@ func (fs *flowSet) sort() {
 	fs.unsorted = slices.Delete(fs.unsorted, 0, len(fs.unsorted))
 }
 
-// Flow returns the flow with a prefix, or nil if it has no timers.
+// Flow returns the flow with a prefix, or nil if there is none. One without timers may have been dropped.
 func (ix *Index) Flow(prefix string) *Flow { return ix.flows.byPrefix[prefix] }
 
 // Snapshot is an unchanging list of the flows that have due jobs. The zero Snapshot is empty.

@@ -35,6 +35,7 @@ var importLimits = []struct{ from, within, only string }{
 	{"wheel cron internal/{idhash,jobheader,truncate} node/clock", "...", ""},
 	{"store", "...", "fsm"},
 	{"node/dispatch/internal/{timers,tick,fair,permits,tally}", "node/dispatch/...", "node/dispatch/internal/timing"},
+	{"node/dispatch/internal/scan", "node/dispatch/...", "node/dispatch/internal/timers"},
 	{"node/dispatch/internal/{ready,leases}", "node/dispatch/internal/{ready,leases}", ""},
 	{"cli/... client/clienttest", serverPackages + " internal/{backend,shard,query,eventlog}", "node"},
 }

@@ -1185,9 +1185,12 @@ type JobSpec struct {
 	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
 	// With steps: the time limit for a run, 1 s to 1 year, counted from when it begins or is requeued. The run then stops its steps
 	// and becomes a dead letter. Its cleanup steps get the same time again, or at least 5 minutes. Default: no limit.
-	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunTimeout *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
+	// Lets a handler with durable steps clean up when its execution is cancelled, for at most this long: 1 s to 30 days. A suspended
+	// execution resumes, its handler is told of the cancellation and may run further steps, and it ends as cancelled. Default: no cleanup.
+	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -1447,6 +1450,13 @@ func (x *JobSpec) GetSteps() []*Step {
 func (x *JobSpec) GetRunTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.RunTimeout
+	}
+	return nil
+}
+
+func (x *JobSpec) GetCleanupTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.CleanupTimeout
 	}
 	return nil
 }
@@ -1759,9 +1769,11 @@ type Job struct {
 	// The steps of a workflow, as they were given.
 	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
 	// The time limit for a workflow run, if there is one.
-	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunTimeout *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
+	// How long a cancelled handler may clean up; see JobSpec. Unset if it does not.
+	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -2158,6 +2170,13 @@ func (x *Job) GetRunTimeout() *durationpb.Duration {
 	return nil
 }
 
+func (x *Job) GetCleanupTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.CleanupTimeout
+	}
+	return nil
+}
+
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
 type LastRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2407,9 +2426,11 @@ type JobPatch struct {
 	// update_mask and leave it empty.
 	Steps []*Step `protobuf:"bytes,72,rep,name=steps,proto3" json:"steps,omitempty"`
 	// The new time limit for a workflow run. Runs that have started keep theirs. To remove it, name it in update_mask and leave it unset.
-	RunTimeout    *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunTimeout *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
+	// The new cleanup timeout. To remove it, name it in update_mask and leave it unset.
+	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobPatch) Reset() {
@@ -2620,6 +2641,13 @@ func (x *JobPatch) GetSteps() []*Step {
 func (x *JobPatch) GetRunTimeout() *durationpb.Duration {
 	if x != nil {
 		return x.RunTimeout
+	}
+	return nil
+}
+
+func (x *JobPatch) GetCleanupTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.CleanupTimeout
 	}
 	return nil
 }
@@ -2845,7 +2873,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"maxElapsed\x129\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
 	"\x13_jitter_thousandthsB\x15\n" +
-	"\x13_strict_max_elapsed\"\xe2\r\n" +
+	"\x13_strict_max_elapsed\"\xae\x0e\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2883,7 +2911,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureB\x06ڙ*\x02\b\x03R\x11sequenceOnFailure\x12/\n" +
 	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
 	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
-	"runTimeout\x1a9\n" +
+	"runTimeout\x12J\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2918,7 +2947,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\xd7\x13\n" +
+	"\r_payload_json\"\x9b\x14\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2981,7 +3010,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureR\x11sequenceOnFailure\x12'\n" +
 	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x12:\n" +
 	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"runTimeout\x1a9\n" +
+	"runTimeout\x12B\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationR\x0ecleanupTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -3008,7 +3038,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\rremoved_state\x18\v \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\fremovedState\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\x91\r\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\xdd\r\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -3039,7 +3069,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02H\x0eR\rstrictOverlap\x88\x01\x01\x12/\n" +
 	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
 	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
-	"runTimeout\x1a9\n" +
+	"runTimeout\x12J\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -3212,70 +3243,73 @@ var file_carillon_v1_job_proto_depIdxs = []int32{
 	6,  // 30: carillon.v1.JobSpec.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
 	15, // 31: carillon.v1.JobSpec.steps:type_name -> carillon.v1.Step
 	30, // 32: carillon.v1.JobSpec.run_timeout:type_name -> google.protobuf.Duration
-	7,  // 33: carillon.v1.Step.when:type_name -> carillon.v1.StepCondition
-	24, // 34: carillon.v1.Step.headers:type_name -> carillon.v1.Step.HeadersEntry
-	13, // 35: carillon.v1.Step.retry:type_name -> carillon.v1.RetryPolicy
-	30, // 36: carillon.v1.Step.lease:type_name -> google.protobuf.Duration
-	30, // 37: carillon.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
-	9,  // 38: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
-	4,  // 39: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
-	30, // 40: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
-	25, // 41: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
-	26, // 42: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
-	13, // 43: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
-	30, // 44: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
-	30, // 45: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
-	30, // 46: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
-	3,  // 47: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
-	5,  // 48: carillon.v1.Job.state:type_name -> carillon.v1.JobState
-	29, // 49: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
-	29, // 50: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
-	29, // 51: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
-	18, // 52: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
-	29, // 53: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
-	4,  // 54: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
-	17, // 55: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
-	31, // 56: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
-	29, // 57: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
-	29, // 58: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
-	32, // 59: carillon.v1.Job.summary:type_name -> carillon.v1.JobSummary
-	30, // 60: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
-	13, // 61: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
-	6,  // 62: carillon.v1.Job.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
-	15, // 63: carillon.v1.Job.steps:type_name -> carillon.v1.Step
-	30, // 64: carillon.v1.Job.run_timeout:type_name -> google.protobuf.Duration
-	29, // 65: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
-	33, // 66: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
-	34, // 67: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
-	29, // 68: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
-	29, // 69: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
-	29, // 70: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
-	33, // 71: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
-	29, // 72: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
-	9,  // 73: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
-	4,  // 74: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
-	30, // 75: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
-	27, // 76: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
-	28, // 77: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
-	13, // 78: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
-	30, // 79: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
-	30, // 80: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
-	30, // 81: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
-	3,  // 82: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
-	5,  // 83: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
-	30, // 84: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
-	15, // 85: carillon.v1.JobPatch.steps:type_name -> carillon.v1.Step
-	30, // 86: carillon.v1.JobPatch.run_timeout:type_name -> google.protobuf.Duration
-	29, // 87: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
-	29, // 88: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
-	18, // 89: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
-	8,  // 90: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
-	30, // 91: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
-	92, // [92:92] is the sub-list for method output_type
-	92, // [92:92] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	30, // 33: carillon.v1.JobSpec.cleanup_timeout:type_name -> google.protobuf.Duration
+	7,  // 34: carillon.v1.Step.when:type_name -> carillon.v1.StepCondition
+	24, // 35: carillon.v1.Step.headers:type_name -> carillon.v1.Step.HeadersEntry
+	13, // 36: carillon.v1.Step.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 37: carillon.v1.Step.lease:type_name -> google.protobuf.Duration
+	30, // 38: carillon.v1.Step.attempt_timeout:type_name -> google.protobuf.Duration
+	9,  // 39: carillon.v1.Job.schedule:type_name -> carillon.v1.Schedule
+	4,  // 40: carillon.v1.Job.catch_up:type_name -> carillon.v1.CatchUp
+	30, // 41: carillon.v1.Job.catch_up_window:type_name -> google.protobuf.Duration
+	25, // 42: carillon.v1.Job.labels:type_name -> carillon.v1.Job.LabelsEntry
+	26, // 43: carillon.v1.Job.headers:type_name -> carillon.v1.Job.HeadersEntry
+	13, // 44: carillon.v1.Job.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 45: carillon.v1.Job.lease:type_name -> google.protobuf.Duration
+	30, // 46: carillon.v1.Job.start_deadline:type_name -> google.protobuf.Duration
+	30, // 47: carillon.v1.Job.retention:type_name -> google.protobuf.Duration
+	3,  // 48: carillon.v1.Job.overlap:type_name -> carillon.v1.Overlap
+	5,  // 49: carillon.v1.Job.state:type_name -> carillon.v1.JobState
+	29, // 50: carillon.v1.Job.create_time:type_name -> google.protobuf.Timestamp
+	29, // 51: carillon.v1.Job.update_time:type_name -> google.protobuf.Timestamp
+	29, // 52: carillon.v1.Job.next_time:type_name -> google.protobuf.Timestamp
+	18, // 53: carillon.v1.Job.next_times:type_name -> carillon.v1.FireTime
+	29, // 54: carillon.v1.Job.pause_until:type_name -> google.protobuf.Timestamp
+	4,  // 55: carillon.v1.Job.resume_rule:type_name -> carillon.v1.CatchUp
+	17, // 56: carillon.v1.Job.last_run:type_name -> carillon.v1.LastRun
+	31, // 57: carillon.v1.Job.warnings:type_name -> carillon.v1.Warning
+	29, // 58: carillon.v1.Job.last_success_time:type_name -> google.protobuf.Timestamp
+	29, // 59: carillon.v1.Job.last_failure_time:type_name -> google.protobuf.Timestamp
+	32, // 60: carillon.v1.Job.summary:type_name -> carillon.v1.JobSummary
+	30, // 61: carillon.v1.Job.attempt_timeout:type_name -> google.protobuf.Duration
+	13, // 62: carillon.v1.Job.own_retry:type_name -> carillon.v1.RetryPolicy
+	6,  // 63: carillon.v1.Job.sequence_on_failure:type_name -> carillon.v1.SequenceOnFailure
+	15, // 64: carillon.v1.Job.steps:type_name -> carillon.v1.Step
+	30, // 65: carillon.v1.Job.run_timeout:type_name -> google.protobuf.Duration
+	30, // 66: carillon.v1.Job.cleanup_timeout:type_name -> google.protobuf.Duration
+	29, // 67: carillon.v1.LastRun.time:type_name -> google.protobuf.Timestamp
+	33, // 68: carillon.v1.LastRun.state:type_name -> carillon.v1.ExecutionState
+	34, // 69: carillon.v1.LastRun.verdict:type_name -> carillon.v1.Verdict
+	29, // 70: carillon.v1.LastRun.start_time:type_name -> google.protobuf.Timestamp
+	29, // 71: carillon.v1.LastRun.finish_time:type_name -> google.protobuf.Timestamp
+	29, // 72: carillon.v1.LastRun.removed_time:type_name -> google.protobuf.Timestamp
+	33, // 73: carillon.v1.LastRun.removed_state:type_name -> carillon.v1.ExecutionState
+	29, // 74: carillon.v1.FireTime.time:type_name -> google.protobuf.Timestamp
+	9,  // 75: carillon.v1.JobPatch.schedule:type_name -> carillon.v1.Schedule
+	4,  // 76: carillon.v1.JobPatch.catch_up:type_name -> carillon.v1.CatchUp
+	30, // 77: carillon.v1.JobPatch.catch_up_window:type_name -> google.protobuf.Duration
+	27, // 78: carillon.v1.JobPatch.labels:type_name -> carillon.v1.JobPatch.LabelsEntry
+	28, // 79: carillon.v1.JobPatch.headers:type_name -> carillon.v1.JobPatch.HeadersEntry
+	13, // 80: carillon.v1.JobPatch.retry:type_name -> carillon.v1.RetryPolicy
+	30, // 81: carillon.v1.JobPatch.lease:type_name -> google.protobuf.Duration
+	30, // 82: carillon.v1.JobPatch.start_deadline:type_name -> google.protobuf.Duration
+	30, // 83: carillon.v1.JobPatch.retention:type_name -> google.protobuf.Duration
+	3,  // 84: carillon.v1.JobPatch.overlap:type_name -> carillon.v1.Overlap
+	5,  // 85: carillon.v1.JobPatch.state:type_name -> carillon.v1.JobState
+	30, // 86: carillon.v1.JobPatch.attempt_timeout:type_name -> google.protobuf.Duration
+	15, // 87: carillon.v1.JobPatch.steps:type_name -> carillon.v1.Step
+	30, // 88: carillon.v1.JobPatch.run_timeout:type_name -> google.protobuf.Duration
+	30, // 89: carillon.v1.JobPatch.cleanup_timeout:type_name -> google.protobuf.Duration
+	29, // 90: carillon.v1.JobReceipt.create_time:type_name -> google.protobuf.Timestamp
+	29, // 91: carillon.v1.JobReceipt.next_time:type_name -> google.protobuf.Timestamp
+	18, // 92: carillon.v1.JobReceipt.next_times:type_name -> carillon.v1.FireTime
+	8,  // 93: carillon.v1.JobReceipt.outcome:type_name -> carillon.v1.CreateOutcome
+	30, // 94: carillon.v1.Rate.per:type_name -> google.protobuf.Duration
+	95, // [95:95] is the sub-list for method output_type
+	95, // [95:95] is the sub-list for method input_type
+	95, // [95:95] is the sub-list for extension type_name
+	95, // [95:95] is the sub-list for extension extendee
+	0,  // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_proto_init() }

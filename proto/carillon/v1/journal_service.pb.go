@@ -40,6 +40,9 @@ const (
 	JournalKind_JOURNAL_KIND_CHILD JournalKind = 4
 	// A signal that the execution received.
 	JournalKind_JOURNAL_KIND_SIGNAL JournalKind = 5
+	// The execution was cancelled, and its handler may clean up until the entry's deadline; see JobSpec.cleanup_timeout. The server adds
+	// this entry, at most once. Its name is empty.
+	JournalKind_JOURNAL_KIND_CANCELLATION JournalKind = 6
 )
 
 // Enum value maps for JournalKind.
@@ -51,14 +54,16 @@ var (
 		3: "JOURNAL_KIND_WAIT",
 		4: "JOURNAL_KIND_CHILD",
 		5: "JOURNAL_KIND_SIGNAL",
+		6: "JOURNAL_KIND_CANCELLATION",
 	}
 	JournalKind_value = map[string]int32{
-		"JOURNAL_KIND_UNSPECIFIED": 0,
-		"JOURNAL_KIND_RUN":         1,
-		"JOURNAL_KIND_SLEEP":       2,
-		"JOURNAL_KIND_WAIT":        3,
-		"JOURNAL_KIND_CHILD":       4,
-		"JOURNAL_KIND_SIGNAL":      5,
+		"JOURNAL_KIND_UNSPECIFIED":  0,
+		"JOURNAL_KIND_RUN":          1,
+		"JOURNAL_KIND_SLEEP":        2,
+		"JOURNAL_KIND_WAIT":         3,
+		"JOURNAL_KIND_CHILD":        4,
+		"JOURNAL_KIND_SIGNAL":       5,
+		"JOURNAL_KIND_CANCELLATION": 6,
 	}
 )
 
@@ -95,13 +100,13 @@ type JournalState int32
 const (
 	// Never returned.
 	JournalState_JOURNAL_STATE_UNSPECIFIED JournalState = 0
-	// The child has not ended, or the handler has not passed the sleep or the wait.
+	// The child has not ended, the handler has not passed the sleep or the wait, or the function has failed and will be retried.
 	JournalState_JOURNAL_STATE_PENDING JournalState = 1
 	// The entry has finished normally.
 	JournalState_JOURNAL_STATE_DONE JournalState = 2
 	// The wait reached its deadline first.
 	JournalState_JOURNAL_STATE_TIMED_OUT JournalState = 3
-	// The child became a dead letter, expired or was skipped.
+	// The child became a dead letter, expired or was skipped, or the function has failed and will not be retried.
 	JournalState_JOURNAL_STATE_FAILED JournalState = 4
 	// The child was cancelled.
 	JournalState_JOURNAL_STATE_CANCELLED JournalState = 5
@@ -175,7 +180,7 @@ type JournalEntry struct {
 	ResultText *string `protobuf:"bytes,17,opt,name=result_text,json=resultText,proto3,oneof" json:"result_text,omitempty"`
 	// The result as JSON text; in REST, the JSON value itself. Set instead of result if payload_format asks for it.
 	ResultJson *string `protobuf:"bytes,18,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
-	// Why a child has no result.
+	// Why a child has no result, or the latest error of a function.
 	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	// The attempt that added the entry. 0 for a signal.
 	Attempt uint32 `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`
@@ -183,7 +188,8 @@ type JournalEntry struct {
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When it finished. Unset while it is pending.
 	FinishTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=finish_time,json=finishTime,proto3" json:"finish_time,omitempty"`
-	// When a sleep ends or a wait times out. Unset for a wait without a timeout.
+	// When a sleep ends, a wait times out, a failed function is retried, or the time for cleaning up ends. Unset for a wait without a
+	// timeout.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	// The signals that can end a wait.
 	Signals []string `protobuf:"bytes,11,rep,name=signals,proto3" json:"signals,omitempty"`
@@ -198,7 +204,19 @@ type JournalEntry struct {
 	// The identity that sent a signal, if it was authenticated.
 	SentBy string `protobuf:"bytes,16,opt,name=sent_by,json=sentBy,proto3" json:"sent_by,omitempty"`
 	// Whether result and error were left out because the caller may not read payloads.
-	Redacted      bool `protobuf:"varint,19,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,19,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// The order in which entries finished, from 1, with gaps. It comes from the same counter as position. 0 while the entry is pending.
+	FinishOrder uint32 `protobuf:"varint,20,opt,name=finish_order,json=finishOrder,proto3" json:"finish_order,omitempty"`
+	// The retry policy and timeout of a function, if it has them.
+	Policy *StepPolicy `protobuf:"bytes,21,opt,name=policy,proto3" json:"policy,omitempty"`
+	// How many calls of a function with a policy have failed.
+	Failures uint32 `protobuf:"varint,22,opt,name=failures,proto3" json:"failures,omitempty"`
+	// The type of a function's latest error, as the worker named it.
+	ErrorType string `protobuf:"bytes,23,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	// Whether the latest failed call of a function exceeded the policy's timeout.
+	TimedOut bool `protobuf:"varint,24,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	// How long the latest call of a function took, if the worker reported that.
+	RunTime       *durationpb.Duration `protobuf:"bytes,25,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -366,6 +384,204 @@ func (x *JournalEntry) GetRedacted() bool {
 	return false
 }
 
+func (x *JournalEntry) GetFinishOrder() uint32 {
+	if x != nil {
+		return x.FinishOrder
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetPolicy() *StepPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *JournalEntry) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *JournalEntry) GetRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.RunTime
+	}
+	return nil
+}
+
+// StepPolicy says how often a step's function is called, and for how long. The worker sends it with each outcome of the function.
+type StepPolicy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The maximum number of calls that may fail, 1 to 1,000,000. Default: 3.
+	MaxAttempts uint32 `protobuf:"varint,1,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
+	// The delay after the first failure, 0 to 7 days. It doubles with each further failure. Default: 1 s.
+	InitialBackoff *durationpb.Duration `protobuf:"bytes,2,opt,name=initial_backoff,json=initialBackoff,proto3" json:"initial_backoff,omitempty"`
+	// The longest delay, 0 to 7 days. Default: 1 hour, or initial_backoff if that is longer.
+	MaxBackoff *durationpb.Duration `protobuf:"bytes,3,opt,name=max_backoff,json=maxBackoff,proto3" json:"max_backoff,omitempty"`
+	// The time limit for one call, 1 ms to 30 days. The worker enforces it. Default: no limit.
+	Timeout       *durationpb.Duration `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepPolicy) Reset() {
+	*x = StepPolicy{}
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepPolicy) ProtoMessage() {}
+
+func (x *StepPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepPolicy.ProtoReflect.Descriptor instead.
+func (*StepPolicy) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StepPolicy) GetMaxAttempts() uint32 {
+	if x != nil {
+		return x.MaxAttempts
+	}
+	return 0
+}
+
+func (x *StepPolicy) GetInitialBackoff() *durationpb.Duration {
+	if x != nil {
+		return x.InitialBackoff
+	}
+	return nil
+}
+
+func (x *StepPolicy) GetMaxBackoff() *durationpb.Duration {
+	if x != nil {
+		return x.MaxBackoff
+	}
+	return nil
+}
+
+func (x *StepPolicy) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+// JournalStatus describes a whole journal at the moment of a response.
+type JournalStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The last number that was given out as a position or a finish_order. Every addition and every finish takes the next number, so a
+	// worker that has seen all the numbers up to this one knows that nothing else has finished.
+	LastOrder uint32 `protobuf:"varint,1,opt,name=last_order,json=lastOrder,proto3" json:"last_order,omitempty"`
+	// How many more entries fit.
+	FreeEntries uint32 `protobuf:"varint,2,opt,name=free_entries,json=freeEntries,proto3" json:"free_entries,omitempty"`
+	// How many more bytes fit.
+	FreeBytes uint32 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// The server's time, for comparing with deadlines.
+	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
+	// The entry of the kind CANCELLATION, if the journal has one.
+	Cancellation  *JournalEntry `protobuf:"bytes,5,opt,name=cancellation,proto3" json:"cancellation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalStatus) Reset() {
+	*x = JournalStatus{}
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalStatus) ProtoMessage() {}
+
+func (x *JournalStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalStatus.ProtoReflect.Descriptor instead.
+func (*JournalStatus) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *JournalStatus) GetLastOrder() uint32 {
+	if x != nil {
+		return x.LastOrder
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetFreeEntries() uint32 {
+	if x != nil {
+		return x.FreeEntries
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetFreeBytes() uint32 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *JournalStatus) GetCancellation() *JournalEntry {
+	if x != nil {
+		return x.Cancellation
+	}
+	return nil
+}
+
 // RecordJournalRequest carries up to 1,000 items or 32 MiB.
 type RecordJournalRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -379,7 +595,7 @@ type RecordJournalRequest struct {
 
 func (x *RecordJournalRequest) Reset() {
 	*x = RecordJournalRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[1]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +607,7 @@ func (x *RecordJournalRequest) String() string {
 func (*RecordJournalRequest) ProtoMessage() {}
 
 func (x *RecordJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[1]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +620,7 @@ func (x *RecordJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJournalRequest.ProtoReflect.Descriptor instead.
 func (*RecordJournalRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{1}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RecordJournalRequest) GetItems() []*RecordJournalItem {
@@ -438,14 +654,18 @@ type RecordJournalItem struct {
 	//	*RecordJournalItem_Sleep
 	//	*RecordJournalItem_Wait
 	//	*RecordJournalItem_Child
-	Entry         isRecordJournalItem_Entry `protobuf_oneof:"entry"`
+	//	*RecordJournalItem_Failure
+	Entry isRecordJournalItem_Entry `protobuf_oneof:"entry"`
+	// Declares that the journal had room when the worker called the function of this run or failure. The entry is then accepted even if
+	// the journal has filled up since, up to 100 entries and 8 MiB beyond its limits.
+	HadRoom       bool `protobuf:"varint,9,opt,name=had_room,json=hadRoom,proto3" json:"had_room,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecordJournalItem) Reset() {
 	*x = RecordJournalItem{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -457,7 +677,7 @@ func (x *RecordJournalItem) String() string {
 func (*RecordJournalItem) ProtoMessage() {}
 
 func (x *RecordJournalItem) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -470,7 +690,7 @@ func (x *RecordJournalItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJournalItem.ProtoReflect.Descriptor instead.
 func (*RecordJournalItem) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RecordJournalItem) GetExecutionId() string {
@@ -537,6 +757,22 @@ func (x *RecordJournalItem) GetChild() *JobSpec {
 	return nil
 }
 
+func (x *RecordJournalItem) GetFailure() *JournalFailure {
+	if x != nil {
+		if x, ok := x.Entry.(*RecordJournalItem_Failure); ok {
+			return x.Failure
+		}
+	}
+	return nil
+}
+
+func (x *RecordJournalItem) GetHadRoom() bool {
+	if x != nil {
+		return x.HadRoom
+	}
+	return false
+}
+
 type isRecordJournalItem_Entry interface {
 	isRecordJournalItem_Entry()
 }
@@ -562,6 +798,11 @@ type RecordJournalItem_Child struct {
 	Child *JobSpec `protobuf:"bytes,7,opt,name=child,proto3,oneof"`
 }
 
+type RecordJournalItem_Failure struct {
+	// A failed call of a function that has a policy.
+	Failure *JournalFailure `protobuf:"bytes,8,opt,name=failure,proto3,oneof"`
+}
+
 func (*RecordJournalItem_Run) isRecordJournalItem_Entry() {}
 
 func (*RecordJournalItem_Sleep) isRecordJournalItem_Entry() {}
@@ -569,6 +810,8 @@ func (*RecordJournalItem_Sleep) isRecordJournalItem_Entry() {}
 func (*RecordJournalItem_Wait) isRecordJournalItem_Entry() {}
 
 func (*RecordJournalItem_Child) isRecordJournalItem_Entry() {}
+
+func (*RecordJournalItem_Failure) isRecordJournalItem_Entry() {}
 
 // JournalRun is the result of a function.
 type JournalRun struct {
@@ -578,14 +821,18 @@ type JournalRun struct {
 	// An alternative to result: UTF-8 text.
 	ResultText *string `protobuf:"bytes,2,opt,name=result_text,json=resultText,proto3,oneof" json:"result_text,omitempty"`
 	// An alternative to result: JSON text; in REST, the JSON value itself.
-	ResultJson    *string `protobuf:"bytes,3,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
+	ResultJson *string `protobuf:"bytes,3,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
+	// The function's policy, which is stored for display.
+	Policy *StepPolicy `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`
+	// How long the call took.
+	RunTime       *durationpb.Duration `protobuf:"bytes,5,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JournalRun) Reset() {
 	*x = JournalRun{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -597,7 +844,7 @@ func (x *JournalRun) String() string {
 func (*JournalRun) ProtoMessage() {}
 
 func (x *JournalRun) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -610,7 +857,7 @@ func (x *JournalRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalRun.ProtoReflect.Descriptor instead.
 func (*JournalRun) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JournalRun) GetResult() []byte {
@@ -634,6 +881,130 @@ func (x *JournalRun) GetResultJson() string {
 	return ""
 }
 
+func (x *JournalRun) GetPolicy() *StepPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *JournalRun) GetRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.RunTime
+	}
+	return nil
+}
+
+// JournalFailure is a failed call of a function. If the policy allows another call, the entry is pending and its deadline says when to
+// make that call; a later run or failure with the same name then updates it. Otherwise the entry has failed.
+type JournalFailure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of this call, from 1: one more than the entry's failures. A number that is already recorded is a duplicate. Required.
+	Attempt uint32 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// A human-readable error message. It is truncated to 4,096 bytes.
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// The error's type, such as the name of an exception class. It is truncated to 128 bytes.
+	ErrorType string `protobuf:"bytes,3,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	// Do not call the function again, even if the policy allows it.
+	NonRetryable bool `protobuf:"varint,4,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`
+	// Whether the call exceeded the policy's timeout.
+	TimedOut bool `protobuf:"varint,5,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	// The function's policy. Required.
+	Policy *StepPolicy `protobuf:"bytes,6,opt,name=policy,proto3" json:"policy,omitempty"`
+	// How long the call took.
+	RunTime *durationpb.Duration `protobuf:"bytes,7,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
+	// The delay before the next call, at most 7 days. Default: the policy's backoff.
+	RetryAfter    *durationpb.Duration `protobuf:"bytes,8,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalFailure) Reset() {
+	*x = JournalFailure{}
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalFailure) ProtoMessage() {}
+
+func (x *JournalFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalFailure.ProtoReflect.Descriptor instead.
+func (*JournalFailure) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *JournalFailure) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *JournalFailure) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *JournalFailure) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *JournalFailure) GetNonRetryable() bool {
+	if x != nil {
+		return x.NonRetryable
+	}
+	return false
+}
+
+func (x *JournalFailure) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *JournalFailure) GetPolicy() *StepPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *JournalFailure) GetRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.RunTime
+	}
+	return nil
+}
+
+func (x *JournalFailure) GetRetryAfter() *durationpb.Duration {
+	if x != nil {
+		return x.RetryAfter
+	}
+	return nil
+}
+
 // JournalSleep is a sleep. Exactly one field must be set.
 type JournalSleep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -647,7 +1018,7 @@ type JournalSleep struct {
 
 func (x *JournalSleep) Reset() {
 	*x = JournalSleep{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +1030,7 @@ func (x *JournalSleep) String() string {
 func (*JournalSleep) ProtoMessage() {}
 
 func (x *JournalSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +1043,7 @@ func (x *JournalSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalSleep.ProtoReflect.Descriptor instead.
 func (*JournalSleep) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *JournalSleep) GetDuration() *durationpb.Duration {
@@ -705,7 +1076,7 @@ type JournalWait struct {
 
 func (x *JournalWait) Reset() {
 	*x = JournalWait{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -717,7 +1088,7 @@ func (x *JournalWait) String() string {
 func (*JournalWait) ProtoMessage() {}
 
 func (x *JournalWait) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -730,7 +1101,7 @@ func (x *JournalWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalWait.ProtoReflect.Descriptor instead.
 func (*JournalWait) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JournalWait) GetSignals() []string {
@@ -765,7 +1136,7 @@ type RecordJournalResponse struct {
 
 func (x *RecordJournalResponse) Reset() {
 	*x = RecordJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -777,7 +1148,7 @@ func (x *RecordJournalResponse) String() string {
 func (*RecordJournalResponse) ProtoMessage() {}
 
 func (x *RecordJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -790,7 +1161,7 @@ func (x *RecordJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJournalResponse.ProtoReflect.Descriptor instead.
 func (*RecordJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RecordJournalResponse) GetResults() []*RecordJournalResult {
@@ -810,14 +1181,16 @@ type RecordJournalResult struct {
 	// The lease has ended, and nothing was stored. Stop working on the execution.
 	LeaseLost bool `protobuf:"varint,3,opt,name=lease_lost,json=leaseLost,proto3" json:"lease_lost,omitempty"`
 	// With invalid_argument, no attempt can succeed: a limit is exceeded, or the name has an entry of another kind.
-	Error         *ItemError `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Error *ItemError `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// The journal just after this item. Set together with entry, from level 5.
+	Status        *JournalStatus `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecordJournalResult) Reset() {
 	*x = RecordJournalResult{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -829,7 +1202,7 @@ func (x *RecordJournalResult) String() string {
 func (*RecordJournalResult) ProtoMessage() {}
 
 func (x *RecordJournalResult) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -842,7 +1215,7 @@ func (x *RecordJournalResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJournalResult.ProtoReflect.Descriptor instead.
 func (*RecordJournalResult) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RecordJournalResult) GetEntry() *JournalEntry {
@@ -873,6 +1246,13 @@ func (x *RecordJournalResult) GetError() *ItemError {
 	return nil
 }
 
+func (x *RecordJournalResult) GetStatus() *JournalStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
 // LoadJournalRequest names a leased execution.
 type LoadJournalRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -884,13 +1264,16 @@ type LoadJournalRequest struct {
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// The form in which to return results. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Declares that the worker understands functions that are pending or have failed, and cancellations. A worker that does not is
+	// refused a journal with such entries, and the execution waits for another worker.
+	UnderstandsFailures bool `protobuf:"varint,5,opt,name=understands_failures,json=understandsFailures,proto3" json:"understands_failures,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *LoadJournalRequest) Reset() {
 	*x = LoadJournalRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -902,7 +1285,7 @@ func (x *LoadJournalRequest) String() string {
 func (*LoadJournalRequest) ProtoMessage() {}
 
 func (x *LoadJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -915,7 +1298,7 @@ func (x *LoadJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadJournalRequest.ProtoReflect.Descriptor instead.
 func (*LoadJournalRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LoadJournalRequest) GetId() string {
@@ -946,6 +1329,13 @@ func (x *LoadJournalRequest) GetPayloadFormat() PayloadFormat {
 	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
+func (x *LoadJournalRequest) GetUnderstandsFailures() bool {
+	if x != nil {
+		return x.UnderstandsFailures
+	}
+	return false
+}
+
 // LoadJournalResponse is one page of at most 3 MiB.
 type LoadJournalResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -953,13 +1343,16 @@ type LoadJournalResponse struct {
 	Entries []*JournalEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	// The token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The journal when this page was read. A child may end between two pages, so only the first page's last_order is known to be
+	// covered by the entries.
+	Status        *JournalStatus `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoadJournalResponse) Reset() {
 	*x = LoadJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1364,7 @@ func (x *LoadJournalResponse) String() string {
 func (*LoadJournalResponse) ProtoMessage() {}
 
 func (x *LoadJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1377,7 @@ func (x *LoadJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadJournalResponse.ProtoReflect.Descriptor instead.
 func (*LoadJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LoadJournalResponse) GetEntries() []*JournalEntry {
@@ -999,6 +1392,160 @@ func (x *LoadJournalResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *LoadJournalResponse) GetStatus() *JournalStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
+// AwaitJournalRequest names entries in the journal of a leased execution.
+type AwaitJournalRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the execution.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The token of its lease, unchanged. Required.
+	LeaseToken string `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"`
+	// The names of 1 to 2,000 entries.
+	Names []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
+	// How long to wait if none of them has finished, at most 60 s. Default: return immediately.
+	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
+	// The form in which to return results. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,5,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
+	// Declares that the worker has seen JournalStatus.cancellation. Otherwise a cancellation ends the wait.
+	KnowsCancellation bool `protobuf:"varint,6,opt,name=knows_cancellation,json=knowsCancellation,proto3" json:"knows_cancellation,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *AwaitJournalRequest) Reset() {
+	*x = AwaitJournalRequest{}
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitJournalRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitJournalRequest) ProtoMessage() {}
+
+func (x *AwaitJournalRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitJournalRequest.ProtoReflect.Descriptor instead.
+func (*AwaitJournalRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AwaitJournalRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AwaitJournalRequest) GetLeaseToken() string {
+	if x != nil {
+		return x.LeaseToken
+	}
+	return ""
+}
+
+func (x *AwaitJournalRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *AwaitJournalRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *AwaitJournalRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+func (x *AwaitJournalRequest) GetKnowsCancellation() bool {
+	if x != nil {
+		return x.KnowsCancellation
+	}
+	return false
+}
+
+// AwaitJournalResponse has at most 3 MiB of entries.
+type AwaitJournalResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The named entries that have finished, in the order of finish_order. It is empty if the wait ended first.
+	Entries []*JournalEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Every named entry whose finish_order is at most status.last_order is in entries. If they did not all fit, last_order is that of
+	// the last one that did.
+	Status        *JournalStatus `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitJournalResponse) Reset() {
+	*x = AwaitJournalResponse{}
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitJournalResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitJournalResponse) ProtoMessage() {}
+
+func (x *AwaitJournalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitJournalResponse.ProtoReflect.Descriptor instead.
+func (*AwaitJournalResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *AwaitJournalResponse) GetEntries() []*JournalEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *AwaitJournalResponse) GetStatus() *JournalStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
 }
 
 // GetJournalRequest names an execution.
@@ -1018,7 +1565,7 @@ type GetJournalRequest struct {
 
 func (x *GetJournalRequest) Reset() {
 	*x = GetJournalRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1577,7 @@ func (x *GetJournalRequest) String() string {
 func (*GetJournalRequest) ProtoMessage() {}
 
 func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1590,7 @@ func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalRequest.ProtoReflect.Descriptor instead.
 func (*GetJournalRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetJournalRequest) GetId() string {
@@ -1091,7 +1638,7 @@ type GetJournalResponse struct {
 
 func (x *GetJournalResponse) Reset() {
 	*x = GetJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1103,7 +1650,7 @@ func (x *GetJournalResponse) String() string {
 func (*GetJournalResponse) ProtoMessage() {}
 
 func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1663,7 @@ func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalResponse.ProtoReflect.Descriptor instead.
 func (*GetJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetJournalResponse) GetEntries() []*JournalEntry {
@@ -1166,7 +1713,7 @@ type SignalExecutionRequest struct {
 
 func (x *SignalExecutionRequest) Reset() {
 	*x = SignalExecutionRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1725,7 @@ func (x *SignalExecutionRequest) String() string {
 func (*SignalExecutionRequest) ProtoMessage() {}
 
 func (x *SignalExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1738,7 @@ func (x *SignalExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalExecutionRequest.ProtoReflect.Descriptor instead.
 func (*SignalExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SignalExecutionRequest) GetId() string {
@@ -1242,7 +1789,7 @@ type SignalExecutionResponse struct {
 
 func (x *SignalExecutionResponse) Reset() {
 	*x = SignalExecutionResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1801,7 @@ func (x *SignalExecutionResponse) String() string {
 func (*SignalExecutionResponse) ProtoMessage() {}
 
 func (x *SignalExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1814,7 @@ func (x *SignalExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalExecutionResponse.ProtoReflect.Descriptor instead.
 func (*SignalExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SignalExecutionResponse) GetExecutionId() string {
@@ -1305,7 +1852,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1317,7 +1864,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1330,7 +1877,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SignalJobRequest) GetId() string {
@@ -1388,7 +1935,7 @@ type SignalJobResponse struct {
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1947,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1960,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SignalJobResponse) GetExecutionId() string {
@@ -1434,7 +1981,7 @@ var File_carillon_v1_journal_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/journal_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe0\x05\n" +
+	"!carillon/v1/journal_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\a\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x18.carillon.v1.JournalKindR\x04kind\x12/\n" +
@@ -1460,12 +2007,34 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\fchild_job_id\x18\x0f \x01(\tR\n" +
 	"childJobId\x12\x17\n" +
 	"\asent_by\x18\x10 \x01(\tR\x06sentBy\x12\x1a\n" +
-	"\bredacted\x18\x13 \x01(\bR\bredactedB\x0e\n" +
+	"\bredacted\x18\x13 \x01(\bR\bredacted\x12!\n" +
+	"\ffinish_order\x18\x14 \x01(\rR\vfinishOrder\x12/\n" +
+	"\x06policy\x18\x15 \x01(\v2\x17.carillon.v1.StepPolicyR\x06policy\x12\x1a\n" +
+	"\bfailures\x18\x16 \x01(\rR\bfailures\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x17 \x01(\tR\terrorType\x12\x1b\n" +
+	"\ttimed_out\x18\x18 \x01(\bR\btimedOut\x124\n" +
+	"\brun_time\x18\x19 \x01(\v2\x19.google.protobuf.DurationR\arunTimeB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\x8f\x01\n" +
+	"\f_result_json\"\xe4\x01\n" +
+	"\n" +
+	"StepPolicy\x12!\n" +
+	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12B\n" +
+	"\x0finitial_backoff\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0einitialBackoff\x12:\n" +
+	"\vmax_backoff\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"maxBackoff\x123\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xdf\x01\n" +
+	"\rJournalStatus\x12\x1d\n" +
+	"\n" +
+	"last_order\x18\x01 \x01(\rR\tlastOrder\x12!\n" +
+	"\ffree_entries\x18\x02 \x01(\rR\vfreeEntries\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x03 \x01(\rR\tfreeBytes\x12.\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12=\n" +
+	"\fcancellation\x18\x05 \x01(\v2\x19.carillon.v1.JournalEntryR\fcancellation\"\x8f\x01\n" +
 	"\x14RecordJournalRequest\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.v1.RecordJournalItemR\x05items\x12A\n" +
-	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xb2\x02\n" +
+	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\x98\x03\n" +
 	"\x11RecordJournalItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1474,17 +2043,32 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x03run\x18\x04 \x01(\v2\x17.carillon.v1.JournalRunH\x00R\x03run\x121\n" +
 	"\x05sleep\x18\x05 \x01(\v2\x19.carillon.v1.JournalSleepH\x00R\x05sleep\x12.\n" +
 	"\x04wait\x18\x06 \x01(\v2\x18.carillon.v1.JournalWaitH\x00R\x04wait\x12,\n" +
-	"\x05child\x18\a \x01(\v2\x14.carillon.v1.JobSpecH\x00R\x05childB\a\n" +
-	"\x05entry\"\x90\x01\n" +
+	"\x05child\x18\a \x01(\v2\x14.carillon.v1.JobSpecH\x00R\x05child\x12?\n" +
+	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureB\x06ڙ*\x02\b\x05H\x00R\afailure\x12#\n" +
+	"\bhad_room\x18\t \x01(\bB\bڙ*\x04\b\x05\x10\x01R\ahadRoomB\a\n" +
+	"\x05entry\"\x8b\x02\n" +
 	"\n" +
 	"JournalRun\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12$\n" +
 	"\vresult_text\x18\x02 \x01(\tH\x00R\n" +
 	"resultText\x88\x01\x01\x12$\n" +
 	"\vresult_json\x18\x03 \x01(\tH\x01R\n" +
-	"resultJson\x88\x01\x01B\x0e\n" +
+	"resultJson\x88\x01\x01\x129\n" +
+	"\x06policy\x18\x04 \x01(\v2\x17.carillon.v1.StepPolicyB\bڙ*\x04\b\x05\x10\x01R\x06policy\x12>\n" +
+	"\brun_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x05\x10\x01R\arunTimeB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"w\n" +
+	"\f_result_json\"\xc4\x02\n" +
+	"\x0eJournalFailure\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x03 \x01(\tR\terrorType\x12#\n" +
+	"\rnon_retryable\x18\x04 \x01(\bR\fnonRetryable\x12\x1b\n" +
+	"\ttimed_out\x18\x05 \x01(\bR\btimedOut\x12/\n" +
+	"\x06policy\x18\x06 \x01(\v2\x17.carillon.v1.StepPolicyR\x06policy\x124\n" +
+	"\brun_time\x18\a \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12:\n" +
+	"\vretry_after\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"retryAfter\"w\n" +
 	"\fJournalSleep\x125\n" +
 	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"x\n" +
@@ -1493,23 +2077,37 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\bchildren\x18\x02 \x03(\tR\bchildren\x123\n" +
 	"\atimeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"S\n" +
 	"\x15RecordJournalResponse\x12:\n" +
-	"\aresults\x18\x01 \x03(\v2 .carillon.v1.RecordJournalResultR\aresults\"\xb1\x01\n" +
+	"\aresults\x18\x01 \x03(\v2 .carillon.v1.RecordJournalResultR\aresults\"\xe5\x01\n" +
 	"\x13RecordJournalResult\x12/\n" +
 	"\x05entry\x18\x01 \x01(\v2\x19.carillon.v1.JournalEntryR\x05entry\x12\x1c\n" +
 	"\tduplicate\x18\x02 \x01(\bR\tduplicate\x12\x1d\n" +
 	"\n" +
 	"lease_lost\x18\x03 \x01(\bR\tleaseLost\x12,\n" +
-	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xa7\x01\n" +
+	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\x122\n" +
+	"\x06status\x18\x05 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xe4\x01\n" +
 	"\x12LoadJournalRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"r\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12;\n" +
+	"\x14understands_failures\x18\x05 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\x13understandsFailures\"\xa6\x01\n" +
 	"\x13LoadJournalResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.carillon.v1.JournalEntryR\aentries\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa2\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x122\n" +
+	"\x06status\x18\x03 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xfd\x01\n" +
+	"\x13AwaitJournalRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
+	"\vlease_token\x18\x02 \x01(\tR\n" +
+	"leaseToken\x12\x14\n" +
+	"\x05names\x18\x03 \x03(\tR\x05names\x12-\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
+	"\x0epayload_format\x18\x05 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12-\n" +
+	"\x12knows_cancellation\x18\x06 \x01(\bR\x11knowsCancellation\"\x7f\n" +
+	"\x14AwaitJournalResponse\x123\n" +
+	"\aentries\x18\x01 \x03(\v2\x19.carillon.v1.JournalEntryR\aentries\x122\n" +
+	"\x06status\x18\x02 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xa2\x01\n" +
 	"\x11GetJournalRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -1545,14 +2143,15 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x11SignalJobResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"createTime*\xa1\x01\n" +
+	"createTime*\xc0\x01\n" +
 	"\vJournalKind\x12\x1c\n" +
 	"\x18JOURNAL_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOURNAL_KIND_RUN\x10\x01\x12\x16\n" +
 	"\x12JOURNAL_KIND_SLEEP\x10\x02\x12\x15\n" +
 	"\x11JOURNAL_KIND_WAIT\x10\x03\x12\x16\n" +
 	"\x12JOURNAL_KIND_CHILD\x10\x04\x12\x17\n" +
-	"\x13JOURNAL_KIND_SIGNAL\x10\x05*\xd1\x01\n" +
+	"\x13JOURNAL_KIND_SIGNAL\x10\x05\x12\x1d\n" +
+	"\x19JOURNAL_KIND_CANCELLATION\x10\x06*\xd1\x01\n" +
 	"\fJournalState\x12\x1d\n" +
 	"\x19JOURNAL_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15JOURNAL_STATE_PENDING\x10\x01\x12\x16\n" +
@@ -1560,11 +2159,12 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x17JOURNAL_STATE_TIMED_OUT\x10\x03\x12\x18\n" +
 	"\x14JOURNAL_STATE_FAILED\x10\x04\x12\x1b\n" +
 	"\x17JOURNAL_STATE_CANCELLED\x10\x05\x12\x1b\n" +
-	"\x17JOURNAL_STATE_TOO_LARGE\x10\x062\xb2\x05\n" +
+	"\x17JOURNAL_STATE_TOO_LARGE\x10\x062\xc2\x06\n" +
 	"\x0eJournalService\x12\x84\x01\n" +
 	"\rRecordJournal\x12!.carillon.v1.RecordJournalRequest\x1a\".carillon.v1.RecordJournalResponse\",ڙ*\n" +
 	"\b\x04\x10\x108\x04H\x01P\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/workers/journal\x12\x89\x01\n" +
-	"\vLoadJournal\x12\x1f.carillon.v1.LoadJournalRequest\x1a .carillon.v1.LoadJournalResponse\"7ڙ*\b\b\x04\x10\x108\x04P\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/executions/{id}/load-journal\x12~\n" +
+	"\vLoadJournal\x12\x1f.carillon.v1.LoadJournalRequest\x1a .carillon.v1.LoadJournalResponse\"7ڙ*\b\b\x04\x10\x108\x04P\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/executions/{id}/load-journal\x12\x8d\x01\n" +
+	"\fAwaitJournal\x12 .carillon.v1.AwaitJournalRequest\x1a!.carillon.v1.AwaitJournalResponse\"8ڙ*\b\b\x04\x10\x108\x05P\x01\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/executions/{id}/await-journal\x12~\n" +
 	"\n" +
 	"GetJournal\x12\x1e.carillon.v1.GetJournalRequest\x1a\x1f.carillon.v1.GetJournalResponse\"/ڙ*\b\b\x02\x10\f8\x04P\x01\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/executions/{id}/journal\x12\x91\x01\n" +
 	"\x0fSignalExecution\x12#.carillon.v1.SignalExecutionRequest\x1a$.carillon.v1.SignalExecutionResponse\"3ڙ*\n" +
@@ -1585,71 +2185,97 @@ func file_carillon_v1_journal_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_journal_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_carillon_v1_journal_service_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_carillon_v1_journal_service_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_carillon_v1_journal_service_proto_goTypes = []any{
 	(JournalKind)(0),                // 0: carillon.v1.JournalKind
 	(JournalState)(0),               // 1: carillon.v1.JournalState
 	(*JournalEntry)(nil),            // 2: carillon.v1.JournalEntry
-	(*RecordJournalRequest)(nil),    // 3: carillon.v1.RecordJournalRequest
-	(*RecordJournalItem)(nil),       // 4: carillon.v1.RecordJournalItem
-	(*JournalRun)(nil),              // 5: carillon.v1.JournalRun
-	(*JournalSleep)(nil),            // 6: carillon.v1.JournalSleep
-	(*JournalWait)(nil),             // 7: carillon.v1.JournalWait
-	(*RecordJournalResponse)(nil),   // 8: carillon.v1.RecordJournalResponse
-	(*RecordJournalResult)(nil),     // 9: carillon.v1.RecordJournalResult
-	(*LoadJournalRequest)(nil),      // 10: carillon.v1.LoadJournalRequest
-	(*LoadJournalResponse)(nil),     // 11: carillon.v1.LoadJournalResponse
-	(*GetJournalRequest)(nil),       // 12: carillon.v1.GetJournalRequest
-	(*GetJournalResponse)(nil),      // 13: carillon.v1.GetJournalResponse
-	(*SignalExecutionRequest)(nil),  // 14: carillon.v1.SignalExecutionRequest
-	(*SignalExecutionResponse)(nil), // 15: carillon.v1.SignalExecutionResponse
-	(*SignalJobRequest)(nil),        // 16: carillon.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),       // 17: carillon.v1.SignalJobResponse
-	(*timestamppb.Timestamp)(nil),   // 18: google.protobuf.Timestamp
-	(PayloadFormat)(0),              // 19: carillon.v1.PayloadFormat
-	(*JobSpec)(nil),                 // 20: carillon.v1.JobSpec
-	(*durationpb.Duration)(nil),     // 21: google.protobuf.Duration
-	(*ItemError)(nil),               // 22: carillon.v1.ItemError
+	(*StepPolicy)(nil),              // 3: carillon.v1.StepPolicy
+	(*JournalStatus)(nil),           // 4: carillon.v1.JournalStatus
+	(*RecordJournalRequest)(nil),    // 5: carillon.v1.RecordJournalRequest
+	(*RecordJournalItem)(nil),       // 6: carillon.v1.RecordJournalItem
+	(*JournalRun)(nil),              // 7: carillon.v1.JournalRun
+	(*JournalFailure)(nil),          // 8: carillon.v1.JournalFailure
+	(*JournalSleep)(nil),            // 9: carillon.v1.JournalSleep
+	(*JournalWait)(nil),             // 10: carillon.v1.JournalWait
+	(*RecordJournalResponse)(nil),   // 11: carillon.v1.RecordJournalResponse
+	(*RecordJournalResult)(nil),     // 12: carillon.v1.RecordJournalResult
+	(*LoadJournalRequest)(nil),      // 13: carillon.v1.LoadJournalRequest
+	(*LoadJournalResponse)(nil),     // 14: carillon.v1.LoadJournalResponse
+	(*AwaitJournalRequest)(nil),     // 15: carillon.v1.AwaitJournalRequest
+	(*AwaitJournalResponse)(nil),    // 16: carillon.v1.AwaitJournalResponse
+	(*GetJournalRequest)(nil),       // 17: carillon.v1.GetJournalRequest
+	(*GetJournalResponse)(nil),      // 18: carillon.v1.GetJournalResponse
+	(*SignalExecutionRequest)(nil),  // 19: carillon.v1.SignalExecutionRequest
+	(*SignalExecutionResponse)(nil), // 20: carillon.v1.SignalExecutionResponse
+	(*SignalJobRequest)(nil),        // 21: carillon.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),       // 22: carillon.v1.SignalJobResponse
+	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 24: google.protobuf.Duration
+	(PayloadFormat)(0),              // 25: carillon.v1.PayloadFormat
+	(*JobSpec)(nil),                 // 26: carillon.v1.JobSpec
+	(*ItemError)(nil),               // 27: carillon.v1.ItemError
 }
 var file_carillon_v1_journal_service_proto_depIdxs = []int32{
 	0,  // 0: carillon.v1.JournalEntry.kind:type_name -> carillon.v1.JournalKind
 	1,  // 1: carillon.v1.JournalEntry.state:type_name -> carillon.v1.JournalState
-	18, // 2: carillon.v1.JournalEntry.create_time:type_name -> google.protobuf.Timestamp
-	18, // 3: carillon.v1.JournalEntry.finish_time:type_name -> google.protobuf.Timestamp
-	18, // 4: carillon.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
-	4,  // 5: carillon.v1.RecordJournalRequest.items:type_name -> carillon.v1.RecordJournalItem
-	19, // 6: carillon.v1.RecordJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	5,  // 7: carillon.v1.RecordJournalItem.run:type_name -> carillon.v1.JournalRun
-	6,  // 8: carillon.v1.RecordJournalItem.sleep:type_name -> carillon.v1.JournalSleep
-	7,  // 9: carillon.v1.RecordJournalItem.wait:type_name -> carillon.v1.JournalWait
-	20, // 10: carillon.v1.RecordJournalItem.child:type_name -> carillon.v1.JobSpec
-	21, // 11: carillon.v1.JournalSleep.duration:type_name -> google.protobuf.Duration
-	18, // 12: carillon.v1.JournalSleep.until:type_name -> google.protobuf.Timestamp
-	21, // 13: carillon.v1.JournalWait.timeout:type_name -> google.protobuf.Duration
-	9,  // 14: carillon.v1.RecordJournalResponse.results:type_name -> carillon.v1.RecordJournalResult
-	2,  // 15: carillon.v1.RecordJournalResult.entry:type_name -> carillon.v1.JournalEntry
-	22, // 16: carillon.v1.RecordJournalResult.error:type_name -> carillon.v1.ItemError
-	19, // 17: carillon.v1.LoadJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	2,  // 18: carillon.v1.LoadJournalResponse.entries:type_name -> carillon.v1.JournalEntry
-	19, // 19: carillon.v1.GetJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	2,  // 20: carillon.v1.GetJournalResponse.entries:type_name -> carillon.v1.JournalEntry
-	18, // 21: carillon.v1.SignalExecutionResponse.create_time:type_name -> google.protobuf.Timestamp
-	18, // 22: carillon.v1.SignalJobResponse.create_time:type_name -> google.protobuf.Timestamp
-	3,  // 23: carillon.v1.JournalService.RecordJournal:input_type -> carillon.v1.RecordJournalRequest
-	10, // 24: carillon.v1.JournalService.LoadJournal:input_type -> carillon.v1.LoadJournalRequest
-	12, // 25: carillon.v1.JournalService.GetJournal:input_type -> carillon.v1.GetJournalRequest
-	14, // 26: carillon.v1.JournalService.SignalExecution:input_type -> carillon.v1.SignalExecutionRequest
-	16, // 27: carillon.v1.JournalService.SignalJob:input_type -> carillon.v1.SignalJobRequest
-	8,  // 28: carillon.v1.JournalService.RecordJournal:output_type -> carillon.v1.RecordJournalResponse
-	11, // 29: carillon.v1.JournalService.LoadJournal:output_type -> carillon.v1.LoadJournalResponse
-	13, // 30: carillon.v1.JournalService.GetJournal:output_type -> carillon.v1.GetJournalResponse
-	15, // 31: carillon.v1.JournalService.SignalExecution:output_type -> carillon.v1.SignalExecutionResponse
-	17, // 32: carillon.v1.JournalService.SignalJob:output_type -> carillon.v1.SignalJobResponse
-	28, // [28:33] is the sub-list for method output_type
-	23, // [23:28] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	23, // 2: carillon.v1.JournalEntry.create_time:type_name -> google.protobuf.Timestamp
+	23, // 3: carillon.v1.JournalEntry.finish_time:type_name -> google.protobuf.Timestamp
+	23, // 4: carillon.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	3,  // 5: carillon.v1.JournalEntry.policy:type_name -> carillon.v1.StepPolicy
+	24, // 6: carillon.v1.JournalEntry.run_time:type_name -> google.protobuf.Duration
+	24, // 7: carillon.v1.StepPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	24, // 8: carillon.v1.StepPolicy.max_backoff:type_name -> google.protobuf.Duration
+	24, // 9: carillon.v1.StepPolicy.timeout:type_name -> google.protobuf.Duration
+	23, // 10: carillon.v1.JournalStatus.time:type_name -> google.protobuf.Timestamp
+	2,  // 11: carillon.v1.JournalStatus.cancellation:type_name -> carillon.v1.JournalEntry
+	6,  // 12: carillon.v1.RecordJournalRequest.items:type_name -> carillon.v1.RecordJournalItem
+	25, // 13: carillon.v1.RecordJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	7,  // 14: carillon.v1.RecordJournalItem.run:type_name -> carillon.v1.JournalRun
+	9,  // 15: carillon.v1.RecordJournalItem.sleep:type_name -> carillon.v1.JournalSleep
+	10, // 16: carillon.v1.RecordJournalItem.wait:type_name -> carillon.v1.JournalWait
+	26, // 17: carillon.v1.RecordJournalItem.child:type_name -> carillon.v1.JobSpec
+	8,  // 18: carillon.v1.RecordJournalItem.failure:type_name -> carillon.v1.JournalFailure
+	3,  // 19: carillon.v1.JournalRun.policy:type_name -> carillon.v1.StepPolicy
+	24, // 20: carillon.v1.JournalRun.run_time:type_name -> google.protobuf.Duration
+	3,  // 21: carillon.v1.JournalFailure.policy:type_name -> carillon.v1.StepPolicy
+	24, // 22: carillon.v1.JournalFailure.run_time:type_name -> google.protobuf.Duration
+	24, // 23: carillon.v1.JournalFailure.retry_after:type_name -> google.protobuf.Duration
+	24, // 24: carillon.v1.JournalSleep.duration:type_name -> google.protobuf.Duration
+	23, // 25: carillon.v1.JournalSleep.until:type_name -> google.protobuf.Timestamp
+	24, // 26: carillon.v1.JournalWait.timeout:type_name -> google.protobuf.Duration
+	12, // 27: carillon.v1.RecordJournalResponse.results:type_name -> carillon.v1.RecordJournalResult
+	2,  // 28: carillon.v1.RecordJournalResult.entry:type_name -> carillon.v1.JournalEntry
+	27, // 29: carillon.v1.RecordJournalResult.error:type_name -> carillon.v1.ItemError
+	4,  // 30: carillon.v1.RecordJournalResult.status:type_name -> carillon.v1.JournalStatus
+	25, // 31: carillon.v1.LoadJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	2,  // 32: carillon.v1.LoadJournalResponse.entries:type_name -> carillon.v1.JournalEntry
+	4,  // 33: carillon.v1.LoadJournalResponse.status:type_name -> carillon.v1.JournalStatus
+	24, // 34: carillon.v1.AwaitJournalRequest.wait:type_name -> google.protobuf.Duration
+	25, // 35: carillon.v1.AwaitJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	2,  // 36: carillon.v1.AwaitJournalResponse.entries:type_name -> carillon.v1.JournalEntry
+	4,  // 37: carillon.v1.AwaitJournalResponse.status:type_name -> carillon.v1.JournalStatus
+	25, // 38: carillon.v1.GetJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	2,  // 39: carillon.v1.GetJournalResponse.entries:type_name -> carillon.v1.JournalEntry
+	23, // 40: carillon.v1.SignalExecutionResponse.create_time:type_name -> google.protobuf.Timestamp
+	23, // 41: carillon.v1.SignalJobResponse.create_time:type_name -> google.protobuf.Timestamp
+	5,  // 42: carillon.v1.JournalService.RecordJournal:input_type -> carillon.v1.RecordJournalRequest
+	13, // 43: carillon.v1.JournalService.LoadJournal:input_type -> carillon.v1.LoadJournalRequest
+	15, // 44: carillon.v1.JournalService.AwaitJournal:input_type -> carillon.v1.AwaitJournalRequest
+	17, // 45: carillon.v1.JournalService.GetJournal:input_type -> carillon.v1.GetJournalRequest
+	19, // 46: carillon.v1.JournalService.SignalExecution:input_type -> carillon.v1.SignalExecutionRequest
+	21, // 47: carillon.v1.JournalService.SignalJob:input_type -> carillon.v1.SignalJobRequest
+	11, // 48: carillon.v1.JournalService.RecordJournal:output_type -> carillon.v1.RecordJournalResponse
+	14, // 49: carillon.v1.JournalService.LoadJournal:output_type -> carillon.v1.LoadJournalResponse
+	16, // 50: carillon.v1.JournalService.AwaitJournal:output_type -> carillon.v1.AwaitJournalResponse
+	18, // 51: carillon.v1.JournalService.GetJournal:output_type -> carillon.v1.GetJournalResponse
+	20, // 52: carillon.v1.JournalService.SignalExecution:output_type -> carillon.v1.SignalExecutionResponse
+	22, // 53: carillon.v1.JournalService.SignalJob:output_type -> carillon.v1.SignalJobResponse
+	48, // [48:54] is the sub-list for method output_type
+	42, // [42:48] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_journal_service_proto_init() }
@@ -1662,22 +2288,23 @@ func file_carillon_v1_journal_service_proto_init() {
 	file_carillon_v1_job_proto_init()
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_journal_service_proto_msgTypes[0].OneofWrappers = []any{}
-	file_carillon_v1_journal_service_proto_msgTypes[2].OneofWrappers = []any{
+	file_carillon_v1_journal_service_proto_msgTypes[4].OneofWrappers = []any{
 		(*RecordJournalItem_Run)(nil),
 		(*RecordJournalItem_Sleep)(nil),
 		(*RecordJournalItem_Wait)(nil),
 		(*RecordJournalItem_Child)(nil),
+		(*RecordJournalItem_Failure)(nil),
 	}
-	file_carillon_v1_journal_service_proto_msgTypes[3].OneofWrappers = []any{}
-	file_carillon_v1_journal_service_proto_msgTypes[12].OneofWrappers = []any{}
-	file_carillon_v1_journal_service_proto_msgTypes[14].OneofWrappers = []any{}
+	file_carillon_v1_journal_service_proto_msgTypes[5].OneofWrappers = []any{}
+	file_carillon_v1_journal_service_proto_msgTypes[17].OneofWrappers = []any{}
+	file_carillon_v1_journal_service_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_journal_service_proto_rawDesc), len(file_carillon_v1_journal_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   16,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

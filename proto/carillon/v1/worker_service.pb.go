@@ -344,7 +344,15 @@ type Lease struct {
 	// The payload as JSON text; in REST, the JSON value itself. Set instead of payload if payload_format asks for it.
 	PayloadJson *string `protobuf:"bytes,23,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// Whether the execution has a journal; see LoadJournal.
-	HasJournal    bool `protobuf:"varint,24,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	HasJournal bool `protobuf:"varint,24,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	// The state machine level of the execution's shard, from level 5. It is 0 below that.
+	Level uint32 `protobuf:"varint,25,opt,name=level,proto3" json:"level,omitempty"`
+	// How many of the earlier attempts do not count towards max_attempts, because they preceded a requeue, a suspension or a new journal
+	// entry. If this attempt fails, max_attempts - (attempt - uncounted_attempts) remain. Recording an entry raises it to attempt - 1.
+	UncountedAttempts uint32 `protobuf:"varint,26,opt,name=uncounted_attempts,json=uncountedAttempts,proto3" json:"uncounted_attempts,omitempty"`
+	// The received_order of the latest suspension. Until a replay has received that outcome and is idle again, it only repeats what an
+	// earlier attempt did, so its log lines need not be sent.
+	ReceivedOrder *uint32 `protobuf:"varint,27,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,6 +553,27 @@ func (x *Lease) GetHasJournal() bool {
 		return x.HasJournal
 	}
 	return false
+}
+
+func (x *Lease) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *Lease) GetUncountedAttempts() uint32 {
+	if x != nil {
+		return x.UncountedAttempts
+	}
+	return 0
+}
+
+func (x *Lease) GetReceivedOrder() uint32 {
+	if x != nil && x.ReceivedOrder != nil {
+		return *x.ReceivedOrder
+	}
+	return 0
 }
 
 // HeartbeatRequest carries up to 10,000 items or 32 MiB.
@@ -1050,8 +1079,12 @@ type Failed struct {
 	// again every 1 to 30 s without using an attempt, until this long after the first such report. After that, the report is an
 	// ordinary failure. At most 7 days. Ignored below level 4.
 	WaitForUpgrade *durationpb.Duration `protobuf:"bytes,4,opt,name=wait_for_upgrade,json=waitForUpgrade,proto3" json:"wait_for_upgrade,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The name of the failed function in the journal whose error the handler did not handle. A requeue forgets that entry, so that the
+	// function is called again. Leave it empty if the handler has recorded anything since it received the error, because that may have
+	// compensated for the failure.
+	FailedStep    string `protobuf:"bytes,5,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Failed) Reset() {
@@ -1112,6 +1145,13 @@ func (x *Failed) GetWaitForUpgrade() *durationpb.Duration {
 	return nil
 }
 
+func (x *Failed) GetFailedStep() string {
+	if x != nil {
+		return x.FailedStep
+	}
+	return ""
+}
+
 // Snoozed ends the attempt and postpones the next one. Exactly one of until, delay and awaits must be set. Snoozing never
 // makes the execution a dead letter.
 type Snoozed struct {
@@ -1125,7 +1165,9 @@ type Snoozed struct {
 	// may be at once. It has a full budget of retries.
 	Awaits []string `protobuf:"bytes,3,rep,name=awaits,proto3" json:"awaits,omitempty"`
 	// Wait for all of awaits instead, provided that those which are pending are all children.
-	AwaitsAll     bool `protobuf:"varint,4,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	AwaitsAll bool `protobuf:"varint,4,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	// With awaits, the highest finish_order that the handler has received, or 0 for none. The next lease returns it.
+	ReceivedOrder *uint32 `protobuf:"varint,5,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1186,6 +1228,13 @@ func (x *Snoozed) GetAwaitsAll() bool {
 		return x.AwaitsAll
 	}
 	return false
+}
+
+func (x *Snoozed) GetReceivedOrder() uint32 {
+	if x != nil && x.ReceivedOrder != nil {
+		return *x.ReceivedOrder
+	}
+	return 0
 }
 
 // Released returns the execution to its queue, where it is ready again immediately. The attempt is not counted.
@@ -1798,7 +1847,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
 	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
-	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\x93\b\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\x97\t\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1828,12 +1877,16 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fpayload_text\x18\x16 \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
 	"\fpayload_json\x18\x17 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x12\x1f\n" +
 	"\vhas_journal\x18\x18 \x01(\bR\n" +
-	"hasJournal\x1a:\n" +
+	"hasJournal\x12\x14\n" +
+	"\x05level\x18\x19 \x01(\rR\x05level\x12-\n" +
+	"\x12uncounted_attempts\x18\x1a \x01(\rR\x11uncountedAttempts\x12*\n" +
+	"\x0ereceived_order\x18\x1b \x01(\rH\x02R\rreceivedOrder\x88\x01\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\\\n" +
+	"\r_payload_jsonB\x11\n" +
+	"\x0f_received_order\"\\\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x120\n" +
 	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xaa\x02\n" +
@@ -1875,19 +1928,23 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
 	"resultJson\x88\x01\x01B\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xce\x01\n" +
+	"\f_result_json\"\xf9\x01\n" +
 	"\x06Failed\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
 	"\vretry_after\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"retryAfter\x12M\n" +
-	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\"\xb3\x01\n" +
+	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\x12)\n" +
+	"\vfailed_step\x18\x05 \x01(\tB\bڙ*\x04\b\x05\x10\x01R\n" +
+	"failedStep\"\xfc\x01\n" +
 	"\aSnoozed\x120\n" +
 	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1e\n" +
 	"\x06awaits\x18\x03 \x03(\tB\x06ڙ*\x02\b\x04R\x06awaits\x12%\n" +
 	"\n" +
-	"awaits_all\x18\x04 \x01(\bB\x06ڙ*\x02\b\x04R\tawaitsAll\"\n" +
+	"awaits_all\x18\x04 \x01(\bB\x06ڙ*\x02\b\x04R\tawaitsAll\x124\n" +
+	"\x0ereceived_order\x18\x05 \x01(\rB\bڙ*\x04\b\x05\x10\x01H\x00R\rreceivedOrder\x88\x01\x01B\x11\n" +
+	"\x0f_received_order\"\n" +
 	"\n" +
 	"\bReleased\"Z\n" +
 	"\x0fCompleteRequest\x12\x16\n" +
@@ -2052,6 +2109,7 @@ func file_carillon_v1_worker_service_proto_init() {
 	file_carillon_v1_worker_service_proto_msgTypes[4].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[7].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[9].OneofWrappers = []any{}
+	file_carillon_v1_worker_service_proto_msgTypes[11].OneofWrappers = []any{}
 	file_carillon_v1_worker_service_proto_msgTypes[14].OneofWrappers = []any{
 		(*CompleteItem_Succeeded)(nil),
 		(*CompleteItem_Failed)(nil),

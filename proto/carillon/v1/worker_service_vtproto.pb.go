@@ -242,6 +242,27 @@ func (m *Lease) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ReceivedOrder != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ReceivedOrder))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xd8
+	}
+	if m.UncountedAttempts != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.UncountedAttempts))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xd0
+	}
+	if m.Level != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Level))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xc8
+	}
 	if m.HasJournal {
 		i--
 		if m.HasJournal {
@@ -922,6 +943,13 @@ func (m *Failed) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.FailedStep) > 0 {
+		i -= len(m.FailedStep)
+		copy(dAtA[i:], m.FailedStep)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.FailedStep)))
+		i--
+		dAtA[i] = 0x2a
+	}
 	if m.WaitForUpgrade != nil {
 		size, err := (*durationpb.Duration)(m.WaitForUpgrade).MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -991,6 +1019,11 @@ func (m *Snoozed) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.ReceivedOrder != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ReceivedOrder))
+		i--
+		dAtA[i] = 0x28
 	}
 	if m.AwaitsAll {
 		i--
@@ -1754,6 +1787,15 @@ func (m *Lease) SizeVT() (n int) {
 	if m.HasJournal {
 		n += 3
 	}
+	if m.Level != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.Level))
+	}
+	if m.UncountedAttempts != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.UncountedAttempts))
+	}
+	if m.ReceivedOrder != nil {
+		n += 2 + protohelpers.SizeOfVarint(uint64(*m.ReceivedOrder))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -1953,6 +1995,10 @@ func (m *Failed) SizeVT() (n int) {
 		l = (*durationpb.Duration)(m.WaitForUpgrade).SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	l = len(m.FailedStep)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -1979,6 +2025,9 @@ func (m *Snoozed) SizeVT() (n int) {
 	}
 	if m.AwaitsAll {
 		n += 2
+	}
+	if m.ReceivedOrder != nil {
+		n += 1 + protohelpers.SizeOfVarint(uint64(*m.ReceivedOrder))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3629,6 +3678,64 @@ func (m *Lease) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.HasJournal = bool(v != 0)
+		case 25:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Level", wireType)
+			}
+			m.Level = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Level |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 26:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UncountedAttempts", wireType)
+			}
+			m.UncountedAttempts = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.UncountedAttempts |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 27:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceivedOrder", wireType)
+			}
+			var v uint32
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ReceivedOrder = &v
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -4947,6 +5054,38 @@ func (m *Failed) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 5:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FailedStep", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.FailedStep = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -5122,6 +5261,26 @@ func (m *Snoozed) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AwaitsAll = bool(v != 0)
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceivedOrder", wireType)
+			}
+			var v uint32
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ReceivedOrder = &v
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -39,6 +39,9 @@ const (
 	// JournalServiceLoadJournalProcedure is the fully-qualified name of the JournalService's
 	// LoadJournal RPC.
 	JournalServiceLoadJournalProcedure = "/carillon.v1.JournalService/LoadJournal"
+	// JournalServiceAwaitJournalProcedure is the fully-qualified name of the JournalService's
+	// AwaitJournal RPC.
+	JournalServiceAwaitJournalProcedure = "/carillon.v1.JournalService/AwaitJournal"
 	// JournalServiceGetJournalProcedure is the fully-qualified name of the JournalService's GetJournal
 	// RPC.
 	JournalServiceGetJournalProcedure = "/carillon.v1.JournalService/GetJournal"
@@ -61,6 +64,10 @@ type JournalServiceClient interface {
 	// LoadJournal pages through the journal of a leased execution, without its signals. It fails with failed_precondition if the lease
 	// has ended.
 	LoadJournal(context.Context, *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error)
+	// AwaitJournal returns the outcomes of some entries in the journal of a leased execution. It is a long poll: if none of them has
+	// finished, it waits up to `wait` for the first. Sleeps and waits that have ended are finished by this call, in the order in which
+	// their signals, children and deadlines came. It fails with failed_precondition if the lease has ended.
+	AwaitJournal(context.Context, *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error)
 	// GetJournal pages through the journal of an execution. Values and errors need the permission to read payloads.
 	GetJournal(context.Context, *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error)
 	// SignalExecution stores a signal in an execution's journal, and resumes the execution if it waits for that signal. The signal may
@@ -98,6 +105,12 @@ func NewJournalServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(journalServiceMethods.ByName("LoadJournal")),
 			connect.WithClientOptions(opts...),
 		),
+		awaitJournal: connect.NewClient[v1.AwaitJournalRequest, v1.AwaitJournalResponse](
+			httpClient,
+			baseURL+JournalServiceAwaitJournalProcedure,
+			connect.WithSchema(journalServiceMethods.ByName("AwaitJournal")),
+			connect.WithClientOptions(opts...),
+		),
 		getJournal: connect.NewClient[v1.GetJournalRequest, v1.GetJournalResponse](
 			httpClient,
 			baseURL+JournalServiceGetJournalProcedure,
@@ -123,6 +136,7 @@ func NewJournalServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 type journalServiceClient struct {
 	recordJournal   *connect.Client[v1.RecordJournalRequest, v1.RecordJournalResponse]
 	loadJournal     *connect.Client[v1.LoadJournalRequest, v1.LoadJournalResponse]
+	awaitJournal    *connect.Client[v1.AwaitJournalRequest, v1.AwaitJournalResponse]
 	getJournal      *connect.Client[v1.GetJournalRequest, v1.GetJournalResponse]
 	signalExecution *connect.Client[v1.SignalExecutionRequest, v1.SignalExecutionResponse]
 	signalJob       *connect.Client[v1.SignalJobRequest, v1.SignalJobResponse]
@@ -136,6 +150,11 @@ func (c *journalServiceClient) RecordJournal(ctx context.Context, req *connect.R
 // LoadJournal calls carillon.v1.JournalService.LoadJournal.
 func (c *journalServiceClient) LoadJournal(ctx context.Context, req *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error) {
 	return c.loadJournal.CallUnary(ctx, req)
+}
+
+// AwaitJournal calls carillon.v1.JournalService.AwaitJournal.
+func (c *journalServiceClient) AwaitJournal(ctx context.Context, req *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error) {
+	return c.awaitJournal.CallUnary(ctx, req)
 }
 
 // GetJournal calls carillon.v1.JournalService.GetJournal.
@@ -164,6 +183,10 @@ type JournalServiceHandler interface {
 	// LoadJournal pages through the journal of a leased execution, without its signals. It fails with failed_precondition if the lease
 	// has ended.
 	LoadJournal(context.Context, *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error)
+	// AwaitJournal returns the outcomes of some entries in the journal of a leased execution. It is a long poll: if none of them has
+	// finished, it waits up to `wait` for the first. Sleeps and waits that have ended are finished by this call, in the order in which
+	// their signals, children and deadlines came. It fails with failed_precondition if the lease has ended.
+	AwaitJournal(context.Context, *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error)
 	// GetJournal pages through the journal of an execution. Values and errors need the permission to read payloads.
 	GetJournal(context.Context, *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error)
 	// SignalExecution stores a signal in an execution's journal, and resumes the execution if it waits for that signal. The signal may
@@ -197,6 +220,12 @@ func NewJournalServiceHandler(svc JournalServiceHandler, opts ...connect.Handler
 		connect.WithSchema(journalServiceMethods.ByName("LoadJournal")),
 		connect.WithHandlerOptions(opts...),
 	)
+	journalServiceAwaitJournalHandler := connect.NewUnaryHandler(
+		JournalServiceAwaitJournalProcedure,
+		svc.AwaitJournal,
+		connect.WithSchema(journalServiceMethods.ByName("AwaitJournal")),
+		connect.WithHandlerOptions(opts...),
+	)
 	journalServiceGetJournalHandler := connect.NewUnaryHandler(
 		JournalServiceGetJournalProcedure,
 		svc.GetJournal,
@@ -221,6 +250,8 @@ func NewJournalServiceHandler(svc JournalServiceHandler, opts ...connect.Handler
 			journalServiceRecordJournalHandler.ServeHTTP(w, r)
 		case JournalServiceLoadJournalProcedure:
 			journalServiceLoadJournalHandler.ServeHTTP(w, r)
+		case JournalServiceAwaitJournalProcedure:
+			journalServiceAwaitJournalHandler.ServeHTTP(w, r)
 		case JournalServiceGetJournalProcedure:
 			journalServiceGetJournalHandler.ServeHTTP(w, r)
 		case JournalServiceSignalExecutionProcedure:
@@ -242,6 +273,10 @@ func (UnimplementedJournalServiceHandler) RecordJournal(context.Context, *connec
 
 func (UnimplementedJournalServiceHandler) LoadJournal(context.Context, *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.LoadJournal is not implemented"))
+}
+
+func (UnimplementedJournalServiceHandler) AwaitJournal(context.Context, *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.AwaitJournal is not implemented"))
 }
 
 func (UnimplementedJournalServiceHandler) GetJournal(context.Context, *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error) {

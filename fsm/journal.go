@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -14,6 +15,8 @@ import (
 const (
 	// JournalLevel is the level from which an execution can have a journal of durable steps, signals and children.
 	JournalLevel = bound.JournalLevel
+	// StepOutcomeLevel is the level from which a journal records the failures of functions, and finishes several entries in order.
+	StepOutcomeLevel = bound.StepOutcomeLevel
 	// MaxJournalNameBytes limits the name of a journal entry.
 	MaxJournalNameBytes = bound.MaxJournalNameBytes
 	// MaxWaitSources limits the signals and children of one wait.
@@ -44,4 +47,17 @@ func JournalLength(r Reader, e *storagev1.Execution) int {
 		return int(index.Entries)
 	}
 	return -1
+}
+
+// AwaitedEntries is the state of some entries of a journal, and of the journal itself.
+type AwaitedEntries = journals.Awaited
+
+// ReadAwaitedEntries returns the state at nowMS of e's journal, and of its entries with the given distinct names.
+func ReadAwaitedEntries(r Reader, e *storagev1.Execution, names []string, nowMS int64) AwaitedEntries {
+	return journals.ViewOf(r, e).Await(names, nowMS)
+}
+
+// JournalWatchIDs returns the two numbers by which Effects.Journals may refer to an execution's journal, depending on its kind of job.
+func JournalWatchIDs(id Identity) []uint64 {
+	return []uint64{keys.JournalWatchID(keys.JournalOf(id, true)), keys.JournalWatchID(keys.JournalOf(id, false))}
 }

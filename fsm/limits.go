@@ -23,7 +23,9 @@ func requestedRows(c *storagev1.Command) int {
 	case c.Completions != nil:
 		return reportRows(c.Completions.Items) + sum(c.Completions.Items, func(c *storagev1.Completion) int { return len(c.Awaits) })
 	case c.JournalWrites != nil:
-		return sum(c.JournalWrites.Items, func(w *storagev1.JournalWrite) int { return max(len(w.Signals)+len(w.Children), 1) })
+		return sum(c.JournalWrites.Items, func(w *storagev1.JournalWrite) int {
+			return max(len(w.Signals)+len(w.Children), int(w.FinishRows), 1)
+		})
 	case c.RequeueDead != nil:
 		return len(c.RequeueDead.ExecutionIds) * max(len(c.RequeueDead.Order.GetForget()), 1)
 	case c.Heartbeats != nil:

@@ -24,6 +24,8 @@ type Totals struct {
 	DeadRestored, SkippedRestored uint64
 	// JournalEntries counts the entries that handlers have recorded, and Signals the accepted signals.
 	JournalEntries, Signals uint64
+	// StepFailures counts the failed calls of functions that were recorded in journals.
+	StepFailures uint64
 }
 
 // TotalsOf returns the totals in a shard's meta row.
@@ -35,7 +37,7 @@ func TotalsOf(m *storagev1.Meta) Totals {
 		DeadFailed: m.GetDeadTotal() - m.GetPoisonedTotal() - m.GetRestoredDeadTotal(), DeadPoisoned: m.GetPoisonedTotal(),
 		Stale: m.GetStaleTotal(), Conflicts: m.GetConflictsTotal(), Duplicates: m.GetDuplicatesTotal(),
 		TimedOut: m.GetTimedOutTotal(), DeadRestored: m.GetRestoredDeadTotal(), SkippedRestored: m.GetRestoredSkippedTotal(),
-		JournalEntries: m.GetJournalEntriesTotal(), Signals: m.GetSignalsTotal(),
+		JournalEntries: m.GetJournalEntriesTotal(), Signals: m.GetSignalsTotal(), StepFailures: m.GetStepFailuresTotal(),
 	}
 	copy(t.Skipped[:], m.GetSkippedBy())
 	return t
@@ -68,4 +70,5 @@ func (t *Totals) AddGrowth(before, after Totals) {
 	t.SkippedRestored += after.SkippedRestored - before.SkippedRestored
 	t.JournalEntries += after.JournalEntries - before.JournalEntries
 	t.Signals += after.Signals - before.Signals
+	t.StepFailures += after.StepFailures - before.StepFailures
 }

@@ -13,10 +13,11 @@ func TestGrowthOfEveryTotalIsAdded(t *testing.T) {
 			Fencing: 7 * n, LostTotal: 8 * n, SucceededTotal: 9 * n, FailedTotal: 10 * n, RetriedTotal: 11 * n,
 			DeadTotal: 43 * n, PoisonedTotal: 13 * n, StaleTotal: 14 * n, ConflictsTotal: 15 * n, DuplicatesTotal: 16 * n,
 			TimedOutTotal: 17 * n, RestoredDeadTotal: 18 * n, RestoredSkippedTotal: 19 * n, JournalEntriesTotal: 20 * n, SignalsTotal: 21 * n,
+			StepFailuresTotal: 22 * n,
 		})
 	}
 	sum := times(1)
-	if want := (Totals{1, 2, 3, 4, [len(Whys)]uint64{5, 6}, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21}); sum != want {
+	if want := (Totals{1, 2, 3, 4, [len(Whys)]uint64{5, 6}, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22}); sum != want {
 		t.Errorf("totals %+v, want %+v", sum, want)
 	}
 	if sum.AddGrowth(times(10), times(12)); sum != times(3) {

@@ -80,6 +80,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 
 	"RecordJournal":   {`{"items":[{"executionId":"DEAD",` + acmeLease + `,"name":"a","run":{}}]}`, asWorker + andStranger},
 	"LoadJournal":     {`{"id":"DEAD",` + acmeLease + `}`, asWorker + andStranger},
+	"AwaitJournal":    {`{"id":"DEAD",` + acmeLease + `,"names":["a"]}`, asWorker + andStranger},
 	"GetJournal":      {`{"id":"DEAD"}`, asViewer},
 	"SignalExecution": {`{"id":"DEAD","name":"a"}`, asProducer},
 	"SignalJob":       {`{"tenant":"acme","id":"failed","name":"a"}`, asProducer},

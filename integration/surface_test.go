@@ -59,7 +59,7 @@ var commands = map[protoreflect.Name]string{
 // workerCalls are the calls that client.Worker makes. They have no command and no client method of their own.
 var workerCalls = map[protoreflect.Name]bool{
 	"Claim": true, "Heartbeat": true, "Complete": true, "HeartbeatExecution": true, "CompleteExecution": true, "Exchange": true,
-	"ListItems": true, "RecordJournal": true, "LoadJournal": true,
+	"ListItems": true, "RecordJournal": true, "LoadJournal": true, "AwaitJournal": true,
 }
 
 // TestEveryCallIsReachable walks the proto: each call has a REST route that is served, a command, a method of the client

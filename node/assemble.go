@@ -155,7 +155,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		Logger: n.logger, CORSOrigins: n.cfg.CORSOrigins, Ready: s.readiness.Err, Calendar: n.zones.Calendar(),
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
 		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(), ClusterID: n.dir.Ident().ClusterID,
-		StorageFull: s.admission.StorageFull, CountLogLines: s.metrics.CountLogLines,
+		StorageFull: s.admission.StorageFull, CountLogLines: s.metrics.CountLogLines, Journals: &s.gateway.Journals,
 		TracerProvider:     n.cfg.TracerProvider,
 		KeepsZeroDelay:     func() bool { return !n.cfg.virtual() && s.levels.Reached(fsm.ZeroDelayLevel) },
 		AcceptsOrderedKeys: func() bool { return s.levels.Reached(jobid.KeyLevel) },

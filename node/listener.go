@@ -32,6 +32,7 @@ func (l shardListener) OnEstablished(shard uint32, term uint64) {
 	}
 	l.settings.Established(shard)
 	l.admission.Established(shard, term)
+	l.gateway.Journals.WakeAll() // the entries that were applied during the election were not reported
 	l.gossip.Changed(cluster.KindLeaders)
 	l.clock.Notify()
 }
@@ -60,6 +61,9 @@ func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 	l.admission.Applied(shard, effects)
 	if len(effects.Cancels) > 0 {
 		l.gateway.Cancelled(effects.Cancels)
+	}
+	if len(effects.Journals) > 0 {
+		l.gateway.JournalsChanged(effects.Journals)
 	}
 	l.metrics.Applied(effects)
 	if len(effects.Activities) > 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/cluster"
@@ -59,6 +60,7 @@ type fakeBackend struct {
 	onPoll   func(backend.PollRequest)
 	released []*storagev1.Execution
 	commands int
+	journals journalwatch.Watcher
 }
 
 type fakeShard struct {
@@ -66,6 +68,8 @@ type fakeShard struct {
 	state   memoryState
 	machine *fsm.Machine
 	index   uint64
+	// journals, if set, is told of changes to journals.
+	journals *journalwatch.Watcher
 }
 
 func newFakeBackend(shards int) *fakeBackend {
@@ -74,7 +78,7 @@ func newFakeBackend(shards int) *fakeBackend {
 		rules: map[string]*storagev1.PauseRule{},
 	}
 	for i := range shards {
-		sh := &fakeShard{id: uint32(i + 1), state: memoryState{}}
+		sh := &fakeShard{id: uint32(i + 1), state: memoryState{}, journals: &b.journals}
 		sh.machine = fsm.Open(sh.id, sh.state)
 		b.shards = append(b.shards, sh)
 		sh.apply(b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
@@ -85,9 +89,12 @@ func newFakeBackend(shards int) *fakeBackend {
 
 func (sh *fakeShard) apply(nowMS int64, cmd *storagev1.Command) fsm.Result {
 	sh.index++
-	results, _ := sh.machine.Apply(sh.state, sh.index, &storagev1.Entry{
+	results, effects := sh.machine.Apply(sh.state, sh.index, &storagev1.Entry{
 		Term: 1, StampMs: nowMS, Commands: []*storagev1.Command{cmd.CloneVT()},
 	})
+	if sh.journals != nil {
+		sh.journals.Changed(effects.Journals)
+	}
 	return results[0]
 }
 
@@ -461,7 +468,7 @@ func (m memoryState) rows(kind byte) (values [][]byte) {
 // newTestServer is the handlers without a transport.
 func newTestServer(t *testing.T, b *fakeBackend) *testServer {
 	t.Helper()
-	h, err := assemble(b, Options{Logger: testLogger(t)})
+	h, err := assemble(b, Options{Logger: testLogger(t), Journals: &b.journals})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
@@ -54,6 +55,8 @@ type Options struct {
 	Calendar *schedule.Calendar
 	// Workers records the workers that call this node. The default is a new table.
 	Workers *roster.Table
+	// Journals wakes the calls that wait for a journal. By default nothing does, and they notice a change within a second.
+	Journals *journalwatch.Watcher
 	// ClusterWorkers returns the workers of every node. The default lists only those in Workers.
 	ClusterWorkers func(context.Context) []roster.Report
 	// Throughput returns every node's report of recent activity. GetThroughput fails with failed_precondition if it is nil.
@@ -122,6 +125,7 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	opts.Metrics = cmp.Or[Metrics](opts.Metrics, noMetrics{})
 	opts.Calendar = cmp.Or(opts.Calendar, schedule.Builtin())
 	opts.Workers = cmp.Or(opts.Workers, &roster.Table{})
+	opts.Journals = cmp.Or(opts.Journals, &journalwatch.Watcher{})
 	opts.Authenticator = cmp.Or[access.Authenticator](opts.Authenticator, guard.Unguarded{})
 	opts.Limiter = cmp.Or[access.Limiter](opts.Limiter, guard.Unguarded{})
 	opts.Audit = cmp.Or[access.AuditLog](opts.Audit, guard.Unguarded{})

@@ -91,6 +91,7 @@ func newServices(b Backend, opts Options) *services {
 		schedules: &schedules.Service{Shards: b, Clock: b, Eval: eval},
 		workers: &workers.Service{
 			Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Logs: logs, Level: level, Children: jobService, Log: log,
+			Journals: opts.Journals, Stopping: opts.Stopping,
 		},
 		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
 		tenants: &tenants.Service{Store: b, Usage: b, Clock: b},
@@ -133,7 +134,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.executions.ListSteps),
 
 		transport.Unary(s.workers.RecordJournal), transport.Unary(s.workers.LoadJournal), transport.Unary(s.executions.GetJournal),
-		transport.Unary(s.executions.SignalExecution), transport.Unary(s.executions.SignalJob),
+		transport.Unary(s.workers.AwaitJournal), transport.Unary(s.executions.SignalExecution), transport.Unary(s.executions.SignalJob),
 
 		transport.Unary(s.backlog.RetryExecution), transport.Unary(s.backlog.CancelExecutions), transport.Unary(s.backlog.DeleteJobs),
 		transport.Unary(s.backlog.GroupDeadLetters),

@@ -3,6 +3,7 @@ package query
 import (
 	"context"
 	"encoding/binary"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -22,6 +23,11 @@ type Journal struct {
 	Entries   []*storagev1.JournalEntry
 	// Total and PendingChildren count the whole journal.
 	Total, PendingChildren uint32
+	// HasNewOutcomes says whether the whole journal has a cancellation or a function that has not succeeded, which the SDKs of version
+	// 0.4.0 would misread.
+	HasNewOutcomes bool
+	// Status is set only by LoadJournal, and lacks the time.
+	Status *storagev1.JournalStatus
 }
 
 // GetJournal returns a page of the journal of an execution, which may be that of a paused one-shot job.
@@ -38,20 +44,60 @@ func GetJournal(ctx context.Context, s shard.Source, id fsm.Identity, p Paging) 
 // LoadJournal is GetJournal for the worker that holds a lease. It leaves out the signals.
 func LoadJournal(ctx context.Context, s shard.Source, id fsm.Identity, fencing uint64, p Paging) (page Journal, next string, err error) {
 	return pageOfJob(ctx, s, jobOf(id), shard.ListOf("leased journal", id.String()), p, func(r fsm.Reader, from []byte) (Journal, []byte, error) {
-		key, e := fsm.LeasedKey(fencing), &storagev1.Execution{}
-		value, isLeased := r.Get(key)
-		if e.UnmarshalVT(value) != nil {
-			return Journal{}, nil, fsm.CorruptRow{Key: key}
-		}
-		if !isLeased || fsm.IdentityOf(e) != id {
-			return Journal{}, nil, refuse(fsm.FailedPrecondition, "the lease has ended; stop working on this execution")
+		e, err := leasedExecution(r, id, fencing)
+		if err != nil {
+			return Journal{}, nil, err
 		}
 		page, next, err := journalPage(r, e, from, p.Limit, false)
 		if err == nil && int(page.Total) != fsm.JournalLength(r, e) { // the handler would repeat the missing steps
 			return Journal{}, nil, refuse(fsm.NotFound, "entries of the execution's journal are lost; see 'carillon cluster repair'")
 		}
+		page.Status = fsm.ReadAwaitedEntries(r, e, nil, 0).Status
 		return page, next, err
 	})
+}
+
+// AwaitedEntries returns the state at nowMS of the entries with the given distinct names, for the worker that holds a lease.
+func AwaitedEntries(
+	ctx context.Context, s shard.Source, id fsm.Identity, fencing uint64, names []string, nowMS int64, stale bool,
+) (fsm.AwaitedEntries, error) {
+	return OfJob(ctx, s, jobOf(id), stale, func(r fsm.Reader) (fsm.AwaitedEntries, error) {
+		e, err := leasedExecution(r, id, fencing)
+		if err != nil {
+			return fsm.AwaitedEntries{}, err
+		}
+		return fsm.ReadAwaitedEntries(r, e, names, nowMS), nil
+	})
+}
+
+func leasedExecution(r fsm.Reader, id fsm.Identity, fencing uint64) (*storagev1.Execution, error) {
+	key, e := fsm.LeasedKey(fencing), &storagev1.Execution{}
+	value, isLeased := r.Get(key)
+	if e.UnmarshalVT(value) != nil {
+		return nil, fsm.CorruptRow{Key: key}
+	}
+	if !isLeased || fsm.IdentityOf(e) != id {
+		return nil, refuse(fsm.FailedPrecondition, "the lease has ended; stop working on this execution")
+	}
+	return e, nil
+}
+
+// FirstJournalPage returns as many of the first entries as fit into a response.
+func FirstJournalPage(entries []*storagev1.JournalEntry) []*storagev1.JournalEntry {
+	size := 0
+	for i, entry := range entries {
+		size += entry.SizeVT() + journalEntryOverhead
+		if size > MaxJournalPageBytes {
+			return entries[:i]
+		}
+	}
+	return entries
+}
+
+// isNewOutcome implements Journal.HasNewOutcomes for one entry.
+func isNewOutcome(entry *storagev1.JournalEntry) bool {
+	return entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION ||
+		entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN && entry.State != storagev1.JournalState_JOURNAL_STATE_DONE
 }
 
 // journalPage starts at the position that from encodes.
@@ -61,7 +107,7 @@ func journalPage(r fsm.Reader, e *storagev1.Execution, from []byte, limit int, w
 		return Journal{}, nil, shard.ErrPageToken
 	}
 	all, size := fsm.ReadJournal(r, e), 0
-	page = Journal{Execution: e, Total: uint32(len(all))}
+	page = Journal{Execution: e, Total: uint32(len(all)), HasNewOutcomes: slices.ContainsFunc(all, isNewOutcome)}
 	for _, entry := range all {
 		if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD && entry.State == storagev1.JournalState_JOURNAL_STATE_PENDING {
 			page.PendingChildren++

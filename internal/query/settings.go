@@ -16,8 +16,19 @@ func readMeta(_ uint32, r fsm.Reader) (*storagev1.Meta, error) { return fsm.Read
 
 // HasLevel reports whether every shard has reached a state machine level. A stale read is enough to prove that, and needs no quorum.
 func HasLevel(ctx context.Context, s shard.Source, level uint32) (bool, error) {
+	return hasLevel(ctx, s, level, []bool{true, false})
+}
+
+// SeemsToHaveLevel is HasLevel with stale reads alone. It returns false if one fails.
+func SeemsToHaveLevel(ctx context.Context, s shard.Source, level uint32) bool {
+	ok, _ := hasLevel(ctx, s, level, []bool{true})
+	return ok
+}
+
+// hasLevel tries each shard with the given kinds of read, which are stale or not.
+func hasLevel(ctx context.Context, s shard.Source, level uint32, reads []bool) (bool, error) {
 	check := func(ctx context.Context, id uint32) (err error) {
-		for _, stale := range []bool{true, false} {
+		for _, stale := range reads {
 			var meta *storagev1.Meta
 			if meta, err = shard.Reading(s, stale, readMeta)(ctx, id); err == nil && meta.GetLevel() >= level {
 				return nil

@@ -46,6 +46,7 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 		to.FirstMs, to.Duplicate, to.DeadlineMs = from.FirstMS, from.Duplicate, from.DeadlineMS
 		to.CancelRequested, to.State = from.CancelRequested, from.State
 		to.Grants, to.Taken, to.Undeleted, to.Notes, to.Entry = from.Grants, from.Taken, from.Undeleted, from.Notes, from.Entry
+		to.Journal = from.Journal
 		to.JobId, to.Version, to.Create = from.JobID, from.Version, from.Create
 		to.HasOtherHandler, to.RetryingJobId = from.HasOtherHandler, from.RetryingJobID
 		out.Items[i] = to
@@ -69,7 +70,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
 			JobID: item.JobId, Version: item.Version, Create: item.Create,
 			HasOtherHandler: item.HasOtherHandler, RetryingJobID: item.RetryingJobId, Undeleted: item.Undeleted, Notes: item.Notes,
-			Entry: item.Entry,
+			Entry: item.Entry, Journal: item.Journal,
 		}
 	}
 	return out

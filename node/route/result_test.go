@@ -93,6 +93,9 @@ func fill(t *testing.T, v reflect.Value) {
 	case *storagev1.JournalEntry:
 		v.Set(reflect.ValueOf(&storagev1.JournalEntry{Name: "charge", Value: []byte("1")}))
 		return
+	case *storagev1.JournalStatus:
+		v.Set(reflect.ValueOf(&storagev1.JournalStatus{LastOrder: 3, FreeEntries: 5}))
+		return
 	case *storagev1.RequeueNotes:
 		v.Set(reflect.ValueOf(&storagev1.RequeueNotes{Notes: []*storagev1.RequeueNote{{Count: 2, Detail: "detail"}}}))
 		return

@@ -138,3 +138,7 @@ const TimerWorkLevel = 5
 // PickedRunsLevel is the level from which a claim that picks a late recurring job leaves its timer for the occurrences that were due after
 // all of the claim's picks, instead of making them ready.
 const PickedRunsLevel = 5
+
+// StepOutcomeLevel is the level from which a journal records the failures of functions and finishes several entries in order, and an
+// execution remembers its failed step and how far its handler had come.
+const StepOutcomeLevel = 5

@@ -187,6 +187,12 @@ const (
 	MaxParentTagBytes = 110
 	// MaxForgotten limits the journal entries that a requeue removes.
 	MaxForgotten = 100
+	// The outcome of a function that was called while its journal had room may exceed the journal's limits by these margins.
+	JournalMarginEntries = 100
+	JournalMarginBytes   = 8 << 20
+	// MaxStepAttempts and MaxStepErrorTypeBytes limit the failures of a function.
+	MaxStepAttempts       = 1_000_000
+	MaxStepErrorTypeBytes = 128
 )
 
 // IsJournalName reports whether s can name a journal entry.

@@ -65,6 +65,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	// pause_after_failures.
 	e.Blocks, e.Tracked = false, false
 	changed := q.change(e, j, d)
+	q.Executions.Journals.ForgetFailedStep(e)
 	e.Restored = false
 	if e.FirstStartedMs == 0 && q.Tx.Meta.Level >= bound.KeptStartDeadlineLevel {
 		e.IgnoresStartDeadline = true // a restore made it a dead letter, and the operator wants it to run however late it is

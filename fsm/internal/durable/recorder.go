@@ -40,6 +40,10 @@ func (rc *Recorder) Record(w *storagev1.JournalWrite) result.Item {
 	if err != nil {
 		return result.Item{Refusal: result.Invalid("execution_id", "malformed")}
 	}
+	hasOutcomes := rc.Tx.Meta.Level >= bound.StepOutcomeLevel
+	if !hasOutcomes {
+		w = withoutOutcomes(w)
+	}
 	if r := writeRefusal(w); r != nil {
 		return result.Item{Refusal: r}
 	}
@@ -52,19 +56,39 @@ func (rc *Recorder) Record(w *storagev1.JournalWrite) result.Item {
 	if j.IsLost(e) {
 		return result.Item{Refusal: result.LeaseEnded()}
 	}
-	if entry := j.Entry(w.Name); entry != nil {
-		return rc.revisit(e, j, entry, w.Kind)
+	item := rc.write(e, j, w)
+	if hasOutcomes && item.Refusal == nil {
+		item.Journal = j.Status(rc.Tx.Stamp)
+	}
+	return item
+}
+
+// withoutOutcomes returns w as a replica below bound.StepOutcomeLevel may see it.
+func withoutOutcomes(w *storagev1.JournalWrite) *storagev1.JournalWrite {
+	return &storagev1.JournalWrite{
+		ExecutionId: w.ExecutionId, Fencing: w.Fencing, Name: w.Name, Kind: w.Kind, Value: w.Value,
+		UntilMs: w.UntilMs, DelayMs: w.DelayMs, HasDelay: w.HasDelay, Signals: w.Signals, Children: w.Children, Child: w.Child,
+	}
+}
+
+func (rc *Recorder) write(e *storagev1.Execution, j *journals.Journal, w *storagev1.JournalWrite) result.Item {
+	if len(w.Finish) > 0 {
+		return rc.finishEnded(e, j, w)
+	}
+	entry, kind := j.Entry(w.Name), kindOf(w)
+	switch {
+	case kind == storagev1.JournalKind_JOURNAL_KIND_RUN && (entry == nil || isFurtherCall(entry, w)):
+		return rc.recordCall(e, j, entry, w)
+	case entry != nil:
+		return rc.revisit(e, j, entry, kind)
 	}
 	return rc.add(e, j, w)
 }
 
+// add adds a sleep, a wait or a child.
 func (rc *Recorder) add(e *storagev1.Execution, j *journals.Journal, w *storagev1.JournalWrite) result.Item {
 	entry := &storagev1.JournalEntry{Name: w.Name, Kind: w.Kind, State: storagev1.JournalState_JOURNAL_STATE_PENDING, Attempt: e.Attempt}
-	switch w.Kind {
-	case storagev1.JournalKind_JOURNAL_KIND_RUN:
-		entry.State, entry.Value = storagev1.JournalState_JOURNAL_STATE_DONE, w.Value
-	case storagev1.JournalKind_JOURNAL_KIND_CHILD:
-	default:
+	if w.Kind != storagev1.JournalKind_JOURNAL_KIND_CHILD {
 		if r := rc.beginWait(j, entry, w); r != nil {
 			return result.Item{Refusal: r}
 		}
@@ -80,9 +104,6 @@ func (rc *Recorder) add(e *storagev1.Execution, j *journals.Journal, w *storagev
 	j.Add(entry)
 	rc.Tx.Meta.JournalEntriesTotal++
 	rc.saveProgress(e, j)
-	if w.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN {
-		entry.Value = nil // the worker has it
-	}
 	return result.Item{Entry: entry}
 }
 
@@ -106,23 +127,67 @@ func (rc *Recorder) revisit(e *storagev1.Execution, j *journals.Journal, entry *
 	if entry.Kind != kind {
 		return result.Item{Refusal: result.Invalid("name", "%q is recorded as a %s, so a %s needs another name", entry.Name, kindName(entry.Kind), kindName(kind))}
 	}
-	hasEnded := rows.IsPendingEntry(entry) && j.Resolve(entry)
-	if r := rc.chargeValue(entry); r != nil {
+	if !j.Resolve(entry) {
+		if r := rc.chargeValue(entry); r != nil {
+			return result.Item{Refusal: r}
+		}
+		return result.Item{Entry: entry, Duplicate: true}
+	}
+	if r := rc.finish(j, entry); r != nil {
 		return result.Item{Refusal: r}
 	}
-	if hasEnded {
-		if err := j.CheckBytes(entry.Name, uint64(len(entry.Value))); err != nil {
-			return result.Item{Refusal: result.Invalid("name", "%v", err)}
+	rc.saveProgress(e, j)
+	return result.Item{Entry: entry, Duplicate: true}
+}
+
+// finishEnded finishes those of the named sleeps and waits that have ended. To keep their order, it stops at the first one that it
+// cannot finish, and refuses the write if it has finished none by then.
+func (rc *Recorder) finishEnded(e *storagev1.Execution, j *journals.Journal, w *storagev1.JournalWrite) result.Item {
+	var pending []*storagev1.JournalEntry
+	var read uint32
+	for _, name := range w.Finish {
+		entry := j.Entry(name)
+		read += journals.WaitRows(entry)
+		if read > w.FinishRows {
+			break
 		}
-		j.Finish(entry)
+		pending = append(pending, entry)
+	}
+	ended, _ := j.Ended(pending, rc.Tx.Stamp)
+	for i, entry := range ended {
+		r := rc.finish(j, entry)
+		if r != nil && i == 0 {
+			return result.Item{Refusal: r}
+		}
+		if r != nil {
+			break
+		}
+	}
+	if len(ended) > 0 {
 		rc.saveProgress(e, j)
 	}
-	return result.Item{Entry: entry, Duplicate: true}
+	return result.Item{}
+}
+
+// finish stores the outcome of a sleep or a wait that has ended.
+func (rc *Recorder) finish(j *journals.Journal, entry *storagev1.JournalEntry) *result.Refusal {
+	if r := rc.chargeValue(entry); r != nil {
+		return r
+	}
+	if err := j.CheckBytes(entry.Name, uint64(len(entry.Value))); err != nil {
+		return result.Invalid("name", "%v", err)
+	}
+	j.Finish(entry)
+	return nil
 }
 
 // chargeValue limits the stored values that one log entry copies and returns. The leader cannot, because commands do not show them.
 func (rc *Recorder) chargeValue(entry *storagev1.JournalEntry) *result.Refusal {
-	cost := len(entry.Value) / valueBytesPerUnit
+	size := len(entry.Value)
+	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN {
+		size += len(entry.Error)
+	}
+	cost := size / valueBytesPerUnit
 	if cost > 0 && rc.Tx.Searched >= bound.MaxFindRows {
 		return result.Refuse(result.Moved, "too many large values were requested at once; send the item again")
 	}
@@ -133,10 +198,11 @@ func (rc *Recorder) chargeValue(entry *storagev1.JournalEntry) *result.Refusal {
 // saveProgress saves a changed journal, and makes the current attempt the first that counts towards the retry policy.
 func (rc *Recorder) saveProgress(e *storagev1.Execution, j *journals.Journal) {
 	j.Save()
-	if e.HasJournal && e.BudgetBase == e.Attempt-1 && e.BudgetStartedMs == 0 {
+	if e.HasJournal && e.BudgetBase == e.Attempt-1 && e.BudgetStartedMs == 0 && e.FailedStep == "" {
 		return
 	}
 	e.HasJournal, e.BudgetBase = true, e.Attempt-1
+	e.FailedStep = "" // the entry may compensate for that failure
 	if e.BudgetStartedMs != 0 {
 		e.BudgetStartedMs = rc.Tx.Meta.ClockMs
 	}

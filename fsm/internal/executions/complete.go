@@ -75,6 +75,7 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 			outcome, message = storagev1.Outcome_OUTCOME_FAILED_FINAL, bound.Clip(err.Error())
 		}
 	}
+	tr.noteSteps(e, c, outcome)
 	at := tr.Record(e, outcome, message, digest)
 	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
 		tr.Events.Emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)

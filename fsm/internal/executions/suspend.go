@@ -18,6 +18,17 @@ func (tr *Tracker) awaitsOf(c *storagev1.Completion) []string {
 	return c.Awaits
 }
 
+// noteSteps stores what a completion says about the handler's durable steps. outcome is the one that is recorded.
+func (tr *Tracker) noteSteps(e *storagev1.Execution, c *storagev1.Completion, outcome storagev1.Outcome) {
+	if !e.HasJournal || tr.Tx.Meta.Level < bound.StepOutcomeLevel {
+		return
+	}
+	tr.Executions.Journals.NoteFailedStep(e, c.FailedStep)
+	if outcome == storagev1.Outcome_OUTCOME_SNOOZED && len(c.Awaits) > 0 {
+		e.ReceivedOrder = c.ReceivedOrder
+	}
+}
+
 // suspend ends an attempt whose handler waits. s is nil if the wait is already over. Neither the earlier failures nor the time until the
 // next attempt count towards the retry policy. The caller has dropped the lease.
 func (tr *Tracker) suspend(e *storagev1.Execution, at *storagev1.Attempt, s *storagev1.Suspension) {

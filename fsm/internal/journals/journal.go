@@ -15,38 +15,12 @@ const done = storagev1.JournalState_JOURNAL_STATE_DONE
 // Journal is one journal during one operation. Entries are written at once, and the index by Save. Only one Journal may be in use for
 // a key, so save it before ending an execution.
 type Journal struct {
-	*storagev1.JournalIndex
-	// Key is that of the index.
-	Key []byte
-	tx  *txn.Tx
+	View
+	tx *txn.Tx
 }
 
 // Save writes the index.
 func (j *Journal) Save() { j.tx.Put(j.Key, j.JournalIndex) }
-
-// Entry returns the entry that a handler has named, or nil.
-func (j *Journal) Entry(name string) *storagev1.JournalEntry {
-	return j.read(keys.JournalEntry(j.Key, name))
-}
-
-// Signal returns a signal, or nil.
-func (j *Journal) Signal(name string) *storagev1.JournalEntry {
-	return j.read(keys.JournalSignal(j.Key, name))
-}
-
-// read does not copy the entry's value, which may be large and is often not needed.
-func (j *Journal) read(key []byte) *storagev1.JournalEntry {
-	if j.Entries == 0 {
-		return nil
-	}
-	value, ok := j.tx.Get(key)
-	if !ok {
-		return nil
-	}
-	entry := &storagev1.JournalEntry{}
-	rows.MustDecode(key, value, entry.UnmarshalVTUnsafe)
-	return entry
-}
 
 // CheckEntry returns an error if a new entry would exceed a limit.
 func (j *Journal) CheckEntry(entry *storagev1.JournalEntry) error {
@@ -58,7 +32,7 @@ func (j *Journal) CheckEntry(entry *storagev1.JournalEntry) error {
 
 // CheckBytes returns an error if the journal cannot grow by size. The text is stored, so changing it needs a new level.
 func (j *Journal) CheckBytes(name string, size uint64) error {
-	if j.Bytes+size > bound.MaxJournalBytes {
+	if size > 0 && j.Bytes+size > bound.MaxJournalBytes { // the margin may be in use
 		return fmt.Errorf("the %d bytes of \"%s\" do not fit into the journal, which has %d of at most %d", size, name, j.Bytes, bound.MaxJournalBytes)
 	}
 	return nil
@@ -77,6 +51,13 @@ func (j *Journal) Add(entry *storagev1.JournalEntry) {
 		entry.FinishOrder, entry.FinishedMs = entry.Position, entry.CreatedMs
 	}
 	j.tx.Put(keys.OfJournalEntry(j.Key, entry), entry)
+	switch entry.Kind {
+	case storagev1.JournalKind_JOURNAL_KIND_CANCELLATION:
+		j.HasCancellation = true
+		notify(j.tx, j.Key)
+	case storagev1.JournalKind_JOURNAL_KIND_SIGNAL:
+		notify(j.tx, j.Key)
+	}
 }
 
 // Finish stores the outcome of an entry that was pending. CheckBytes has accepted its value.
@@ -88,6 +69,33 @@ func (j *Journal) Finish(entry *storagev1.JournalEntry) {
 		j.PendingChildren--
 	}
 	j.tx.Put(keys.JournalEntry(j.Key, entry.Name), entry)
+	notify(j.tx, j.Key)
+}
+
+// CheckRun is CheckEntry for the outcome of a function, which replaces old unless that is nil. hadRoom allows the journal's margins.
+func (j *Journal) CheckRun(old, entry *storagev1.JournalEntry, hadRoom bool) error {
+	size := rows.JournalBytes(entry)
+	if old != nil {
+		size -= min(size, rows.JournalBytes(old))
+	}
+	hasEntryMargin := old != nil || j.Entries < bound.MaxJournalEntries+bound.JournalMarginEntries
+	switch {
+	case hadRoom && hasEntryMargin && j.Bytes+size <= bound.MaxJournalBytes+bound.JournalMarginBytes:
+		return nil
+	case old == nil:
+		return j.CheckEntry(entry)
+	}
+	return j.CheckBytes(entry.Name, size)
+}
+
+// ReplaceRun stores the outcome of a further call of a pending function. CheckRun has accepted it.
+func (j *Journal) ReplaceRun(old, entry *storagev1.JournalEntry) {
+	j.Bytes += rows.JournalBytes(entry) - uint64(len(entry.Value)) - rows.JournalBytes(old) // Finish adds the value
+	if rows.IsPendingEntry(entry) {
+		j.tx.Put(keys.JournalEntry(j.Key, entry.Name), entry)
+	} else {
+		j.Finish(entry)
+	}
 }
 
 func (j *Journal) remove(entry *storagev1.JournalEntry) {
@@ -96,44 +104,22 @@ func (j *Journal) remove(entry *storagev1.JournalEntry) {
 	if rows.IsPendingChild(entry) {
 		j.PendingChildren--
 	}
+	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION {
+		j.HasCancellation = false
+	}
 	j.tx.Delete(keys.OfJournalEntry(j.Key, entry))
 }
 
 // Resolve gives a pending sleep or wait its outcome, if it has one by now, and reports whether it did. It stores nothing.
-//
-// The outcome does not depend on when the handler returns for it, because only the sources that preceded the deadline count.
 func (j *Journal) Resolve(entry *storagev1.JournalEntry) bool {
-	switch first := j.firstSource(entry); {
-	case first.GetKind() == storagev1.JournalKind_JOURNAL_KIND_SIGNAL:
-		entry.State, entry.ReceivedSignal, entry.Value = done, first.Name, first.Value
-	case first != nil:
-		entry.State, entry.FinishedChild = done, first.Name
-	case entry.DeadlineMs == 0 || j.tx.Stamp < entry.DeadlineMs:
-		return false
-	case entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SLEEP:
-		entry.State = done
-	default:
-		entry.State = storagev1.JournalState_JOURNAL_STATE_TIMED_OUT
-	}
-	return true
+	_, hasEnded := j.resolveAt(entry, j.tx.Stamp)
+	return hasEnded
 }
 
-// firstSource returns the signal or child that ends a wait, or nil. The wait need not have been added yet.
-func (j *Journal) firstSource(wait *storagev1.JournalEntry) (first *storagev1.JournalEntry) {
-	consider := func(source *storagev1.JournalEntry) {
-		if source == nil || rows.IsPendingEntry(source) {
-			return
-		}
-		isInTime := wait.Position == 0 || wait.DeadlineMs == 0 || source.FinishedMs < wait.DeadlineMs
-		if isInTime && (first == nil || source.FinishOrder < first.FinishOrder) {
-			first = source
-		}
+// notify wakes the calls that wait for a change to the journal at key.
+func notify(tx *txn.Tx, key []byte) {
+	id, list := keys.JournalWatchID(key), tx.Effects.Journals
+	if len(list) == 0 || list[len(list)-1] != id {
+		tx.Effects.Journals = append(list, id)
 	}
-	for _, name := range wait.Signals {
-		consider(j.Signal(name))
-	}
-	for _, name := range wait.Children {
-		consider(j.Entry(name))
-	}
-	return first
 }

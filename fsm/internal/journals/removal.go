@@ -109,4 +109,30 @@ func (t *Table) Forget(e *storagev1.Execution, names []string) {
 	}
 	j.Generation++
 	j.Save()
+	e.ReceivedOrder = nil // the replay may differ before it gets that far
+}
+
+// ForgetFailedStep removes the entry of the function whose failure made e a dead letter, if there is one.
+func (t *Table) ForgetFailedStep(e *storagev1.Execution) {
+	if e.FailedStep == "" {
+		return
+	}
+	j := t.Open(e)
+	if entry := j.Entry(e.FailedStep); isFailedRun(entry) { // the requeue may have named it too
+		j.remove(entry)
+		j.Save()
+	}
+	e.FailedStep = ""
+}
+
+// NoteFailedStep stores in e the function whose failure has ended its attempt. It ignores a name that is not that of a failed function.
+func (t *Table) NoteFailedStep(e *storagev1.Execution, name string) {
+	e.FailedStep = ""
+	if bound.IsJournalName(name) && isFailedRun(ViewOf(t.Tx, e).Entry(name)) {
+		e.FailedStep = name
+	}
+}
+
+func isFailedRun(entry *storagev1.JournalEntry) bool {
+	return entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_RUN && entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED
 }

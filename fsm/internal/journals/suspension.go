@@ -19,7 +19,7 @@ func (t *Table) Suspend(e *storagev1.Execution, names []string, all bool) (*stor
 		return nil, err
 	}
 	all = all && !slices.ContainsFunc(pending, func(entry *storagev1.JournalEntry) bool { return !rows.IsPendingChild(entry) })
-	if len(pending) == 0 || !all && len(pending) < len(names) || slices.ContainsFunc(pending, j.Resolve) {
+	if len(pending) == 0 || !all && len(pending) < len(names) || slices.ContainsFunc(pending, j.canContinue) {
 		return nil, nil
 	}
 	s := &storagev1.Suspension{Name: pending[0].Name, All: all}
@@ -40,6 +40,11 @@ func (t *Table) Suspend(e *storagev1.Execution, names []string, all bool) (*stor
 	}
 	s.Children = uint32(len(j.Awaited))
 	return s, nil
+}
+
+// canContinue reports whether a pending sleep or wait has ended, or the retry of a function is due.
+func (j *Journal) canContinue(entry *storagev1.JournalEntry) bool {
+	return j.Resolve(entry) || rows.IsPendingRun(entry) && entry.DeadlineMs <= j.tx.Stamp
 }
 
 func (j *Journal) pendingAmong(names []string) (pending []*storagev1.JournalEntry, err error) {

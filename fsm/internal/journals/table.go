@@ -50,9 +50,20 @@ func (t *Table) TakeResumes() (parents []keys.Identity) {
 // At returns the journal whose index is at key, or nil.
 func (t *Table) At(key []byte) *Journal {
 	if index := rows.Get[storagev1.JournalIndex](t.Tx, key); index != nil {
-		return &Journal{JournalIndex: index, Key: key, tx: t.Tx}
+		return t.journal(key, index)
 	}
 	return nil
+}
+
+func (t *Table) journal(key []byte, index *storagev1.JournalIndex) *Journal {
+	return &Journal{View: View{JournalIndex: index, Key: key, Rows: t.Tx}, tx: t.Tx}
+}
+
+// LeaseEnded wakes the calls with which e's worker waits for its journal.
+func (t *Table) LeaseEnded(e *storagev1.Execution) {
+	if e.HasJournal {
+		notify(t.Tx, keys.Journal(e))
+	}
 }
 
 // Of returns e's journal, or nil.
@@ -73,7 +84,7 @@ func (t *Table) Open(e *storagev1.Execution) *Journal {
 		}
 	}
 	if j == nil {
-		return &Journal{JournalIndex: &storagev1.JournalIndex{}, Key: keys.Journal(e), tx: t.Tx}
+		return t.journal(keys.Journal(e), &storagev1.JournalIndex{})
 	}
 	return j
 }

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cespare/xxhash/v2"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -73,3 +75,6 @@ func ChildTag(parentJobID string) (tag string, ok bool) {
 	hashed := hashedPart(parentJobID)
 	return "{" + hashed + "}", !strings.Contains(hashed, "}")
 }
+
+// JournalWatchID returns the number by which nodes report a change to the journal whose index is at key. A collision only causes a read.
+func JournalWatchID(index []byte) uint64 { return xxhash.Sum64(index) }

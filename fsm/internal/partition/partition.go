@@ -351,6 +351,7 @@ func addLifetimeCounters(sum, m *storagev1.Meta) {
 	sum.RestoredSkippedTotal += m.RestoredSkippedTotal
 	sum.JournalEntriesTotal += m.JournalEntriesTotal
 	sum.SignalsTotal += m.SignalsTotal
+	sum.StepFailuresTotal += m.StepFailuresTotal
 	for i, n := range m.SkippedBy {
 		if i == len(sum.SkippedBy) {
 			sum.SkippedBy = append(sum.SkippedBy, 0)

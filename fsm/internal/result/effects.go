@@ -47,6 +47,9 @@ type Effects struct {
 	Cancels []LeaseRef
 	// Ended leases: completed, lost or released.
 	Ended []LeaseRef
+	// Journals has the keys.JournalWatchID of each journal that got a signal or a cancellation, in which an entry finished, or whose
+	// lease ended.
+	Journals []uint64
 	// Expand are the cron jobs whose horizon is nearly or fully used up, for the
 	// expander to extend.
 	Expand []keys.JobRef

@@ -111,6 +111,8 @@ type Item struct {
 	Notes *storagev1.RequeueNotes
 	// Entry is the result of a JournalWrite. It must not be modified.
 	Entry *storagev1.JournalEntry
+	// Journal describes the journal just after a JournalWrite, from level 5.
+	Journal *storagev1.JournalStatus
 }
 
 // Refuse makes a refusal.

@@ -17,9 +17,22 @@ func IsPendingChild(entry *storagev1.JournalEntry) bool {
 	return IsPendingEntry(entry) && entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD
 }
 
+// IsPendingRun reports whether a journal entry, which may be nil, is a function that has failed and will be retried.
+func IsPendingRun(entry *storagev1.JournalEntry) bool {
+	return IsPendingEntry(entry) && entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN
+}
+
+// IsPendingWait reports whether a journal entry, which may be nil, is a sleep or a wait that has yet to finish.
+func IsPendingWait(entry *storagev1.JournalEntry) bool {
+	return IsPendingEntry(entry) && !IsPendingChild(entry) && !IsPendingRun(entry)
+}
+
 // JournalBytes returns how much of bound.MaxJournalBytes an entry uses.
 func JournalBytes(entry *storagev1.JournalEntry) uint64 {
 	n := len(entry.Value)
+	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN {
+		n += len(entry.Error) + len(entry.ErrorType)
+	}
 	for _, name := range slices.Concat(entry.Signals, entry.Children) {
 		n += len(name)
 	}
@@ -33,6 +46,9 @@ func CountEntry(index *storagev1.JournalIndex, entry *storagev1.JournalEntry) {
 	index.LastPosition = max(index.LastPosition, entry.Position, entry.FinishOrder)
 	if IsPendingChild(entry) {
 		index.PendingChildren++
+	}
+	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION {
+		index.HasCancellation = true
 	}
 }
 

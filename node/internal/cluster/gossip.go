@@ -46,6 +46,8 @@ const (
 	KindDiskStalled Kind = 11
 	// KindConnector names a connector that the sender runs, and that other nodes therefore need not run.
 	KindConnector Kind = 12
+	// KindJournals lists journals that have changed at the sender, as in fsm.Effects.Journals.
+	KindJournals Kind = 13
 )
 
 // Topic is a piece of this node's state that its peers need. Messages can be lost, so the whole state is sent again every Period.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
@@ -47,6 +48,8 @@ type Gateway struct {
 	Config
 	Router *route.Router
 	Poller *route.Poller
+	// Journals has the calls that wait at this node for a change to a journal.
+	Journals journalwatch.Watcher
 
 	splits    *regroup.Regrouper
 	waiting   waitingPolls
@@ -88,6 +91,7 @@ func New(cfg Config) *Gateway {
 			return nil
 		})
 	}
+	cfg.Gossip.Subscribe(cluster.KindJournals, gw.receiveJournals)
 	return gw
 }
 

@@ -24,6 +24,7 @@ func collectEvents(out chan<- prometheus.Metric, t fsm.Totals) {
 	counter(out, "carillon_timed_out_total", "Attempts that reached their attempt timeout.", float64(t.TimedOut))
 	counter(out, "carillon_retried_total", "Attempts that were retried.", float64(t.Retried))
 	counter(out, "carillon_journal_entries_total", "Durable steps that handlers recorded.", float64(t.JournalEntries))
+	counter(out, "carillon_step_failures_total", "Failed calls of durable steps with a retry policy.", float64(t.StepFailures))
 	counter(out, "carillon_signals_total", "Signals accepted.", float64(t.Signals))
 	counter(out, "carillon_stale_tokens_total", "Heartbeats, completions and durable steps rejected because their lease had ended.", float64(t.Stale))
 	counter(out, "carillon_conflicts_total", "Requests rejected because their identity was already used with a different body.", float64(t.Conflicts))

@@ -149,6 +149,7 @@ func (v *Virtual) AdvanceClock(ctx context.Context, goal backend.ClockGoal) (bac
 		return backend.ClockAdvance{}, err
 	}
 	res.Done = err == nil
+	v.Gateway.Journals.WakeAll() // the sleeps of leased executions have no timers
 	if err := v.persistTime(ctx); err != nil {
 		return backend.ClockAdvance{}, err
 	}

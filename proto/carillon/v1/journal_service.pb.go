@@ -1408,7 +1408,8 @@ type AwaitJournalRequest struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The token of its lease, unchanged. Required.
 	LeaseToken string `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"`
-	// The names of 1 to 2,000 entries.
+	// The names of 1 to 2,100 entries. With a wait, a name that has no entry is invalid_argument. Without one it counts as unfinished,
+	// because the request that records it may be in flight. A function that will be retried does not end the wait at its deadline.
 	Names []string `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`
 	// How long to wait if none of them has finished, at most 60 s. Default: return immediately.
 	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`

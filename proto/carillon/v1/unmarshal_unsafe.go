@@ -12,6 +12,8 @@ func (m *ArchiveStatus) UnmarshalVTUnsafe(b []byte) error                { retur
 func (m *Attempt) UnmarshalVTUnsafe(b []byte) error                      { return m.UnmarshalVT(b) }
 func (m *AuditRecord) UnmarshalVTUnsafe(b []byte) error                  { return m.UnmarshalVT(b) }
 func (m *AutoSplit) UnmarshalVTUnsafe(b []byte) error                    { return m.UnmarshalVT(b) }
+func (m *AwaitJournalRequest) UnmarshalVTUnsafe(b []byte) error          { return m.UnmarshalVT(b) }
+func (m *AwaitJournalResponse) UnmarshalVTUnsafe(b []byte) error         { return m.UnmarshalVT(b) }
 func (m *BackfillJobRequest) UnmarshalVTUnsafe(b []byte) error           { return m.UnmarshalVT(b) }
 func (m *BackfillJobResponse) UnmarshalVTUnsafe(b []byte) error          { return m.UnmarshalVT(b) }
 func (m *Backlog) UnmarshalVTUnsafe(b []byte) error                      { return m.UnmarshalVT(b) }
@@ -158,8 +160,10 @@ func (m *JobReceipt) UnmarshalVTUnsafe(b []byte) error                   { retur
 func (m *JobSpec) UnmarshalVTUnsafe(b []byte) error                      { return m.UnmarshalVT(b) }
 func (m *JobSummary) UnmarshalVTUnsafe(b []byte) error                   { return m.UnmarshalVT(b) }
 func (m *JournalEntry) UnmarshalVTUnsafe(b []byte) error                 { return m.UnmarshalVT(b) }
+func (m *JournalFailure) UnmarshalVTUnsafe(b []byte) error               { return m.UnmarshalVT(b) }
 func (m *JournalRun) UnmarshalVTUnsafe(b []byte) error                   { return m.UnmarshalVT(b) }
 func (m *JournalSleep) UnmarshalVTUnsafe(b []byte) error                 { return m.UnmarshalVT(b) }
+func (m *JournalStatus) UnmarshalVTUnsafe(b []byte) error                { return m.UnmarshalVT(b) }
 func (m *JournalWait) UnmarshalVTUnsafe(b []byte) error                  { return m.UnmarshalVT(b) }
 func (m *JwtCondition) UnmarshalVTUnsafe(b []byte) error                 { return m.UnmarshalVT(b) }
 func (m *LastRun) UnmarshalVTUnsafe(b []byte) error                      { return m.UnmarshalVT(b) }
@@ -292,6 +296,7 @@ func (m *SplitShardRequest) UnmarshalVTUnsafe(b []byte) error            { retur
 func (m *SplitShardResponse) UnmarshalVTUnsafe(b []byte) error           { return m.UnmarshalVT(b) }
 func (m *Standby) UnmarshalVTUnsafe(b []byte) error                      { return m.UnmarshalVT(b) }
 func (m *Step) UnmarshalVTUnsafe(b []byte) error                         { return m.UnmarshalVT(b) }
+func (m *StepPolicy) UnmarshalVTUnsafe(b []byte) error                   { return m.UnmarshalVT(b) }
 func (m *StepStatus) UnmarshalVTUnsafe(b []byte) error                   { return m.UnmarshalVT(b) }
 func (m *Succeeded) UnmarshalVTUnsafe(b []byte) error                    { return m.UnmarshalVT(b) }
 func (m *Survival) UnmarshalVTUnsafe(b []byte) error                     { return m.UnmarshalVT(b) }

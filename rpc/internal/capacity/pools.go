@@ -42,6 +42,10 @@ func (p *Pools) ForWait(req any) *Pool {
 		if req.Wait.AsDuration() > 0 {
 			return &p.Claims
 		}
+	case *v1.AwaitJournalRequest:
+		if req.Wait.AsDuration() > 0 {
+			return &p.Results
+		}
 	}
 	if WaitsForResult(req) {
 		return &p.Results

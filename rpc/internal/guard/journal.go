@@ -36,9 +36,10 @@ func (f *filter) journal(entries []*carillonv1.JournalEntry) error {
 	if err := c.requireRead(tenant, queue); err != nil {
 		return err
 	}
-	if f.hides(tenant, queue, slices.ContainsFunc(entries, func(e *carillonv1.JournalEntry) bool { return len(e.Result)+len(e.Error) > 0 })) {
+	hasData := func(e *carillonv1.JournalEntry) bool { return len(e.Result)+len(e.Error)+len(e.ErrorType) > 0 }
+	if f.hides(tenant, queue, slices.ContainsFunc(entries, hasData)) {
 		for _, e := range entries {
-			e.Result, e.Error, e.Redacted = nil, "", true
+			e.Result, e.Error, e.ErrorType, e.Redacted = nil, "", "", true
 		}
 	}
 	return nil

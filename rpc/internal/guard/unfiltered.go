@@ -16,7 +16,7 @@ func needsNoFilter(res proto.Message) bool {
 		*v1.DeleteJobsResponse, *v1.PreviewScheduleResponse, *v1.WhoAmIResponse, *v1.GetClockResponse, *v1.SignalExecutionResponse,
 		*v1.SignalJobResponse:
 	// The handler checks the lease that gives access.
-	case *v1.ListItemsResponse, *v1.LoadJournalResponse, *v1.RecordJournalResponse:
+	case *v1.ListItemsResponse, *v1.LoadJournalResponse, *v1.RecordJournalResponse, *v1.AwaitJournalResponse:
 	// The handler checks each item.
 	case *v1.ReadEventsResponse, *v1.CreateEventConsumerResponse, *v1.GetEventConsumerResponse, *v1.ListEventConsumersResponse,
 		*v1.CommitEventConsumerResponse, *v1.ResetEventConsumerResponse, *v1.DeleteEventConsumerResponse, *v1.ListPauseRulesResponse,

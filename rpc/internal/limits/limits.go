@@ -158,6 +158,15 @@ const MaxVerified = 4096
 const (
 	// MaxJournalItems limits the items of a RecordJournal request, and the names that a snooze awaits.
 	MaxJournalItems = 1_000
+	// MaxAwaitedNames limits the names of an AwaitJournal request. It is the number of entries in a journal whose margin is used up.
+	MaxAwaitedNames = 2_100
+	// These limit a StepPolicy and a JournalFailure. MaxStepAttempts and MaxStepErrorTypeBytes must match the state machine's limits.
+	MaxStepAttempts       = 1_000_000
+	MaxStepErrorTypeBytes = 128
+	MaxStepTimeout        = 30 * 24 * time.Hour
+	DefaultStepAttempts   = 3
+	DefaultStepBackoff    = time.Second
+	DefaultMaxStepBackoff = time.Hour
 	// MaxForgotten limits the journal entries that a requeue removes. It must match the state machine's limit.
 	MaxForgotten = 100
 )

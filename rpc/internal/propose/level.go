@@ -23,12 +23,17 @@ type LevelGate struct {
 	reached atomic.Uint32
 	// shardLevels maps the id of a shard to a level that it is known to have.
 	shardLevels sync.Map
+	// lastMiss is when KnownToHave last found a shard below its level.
+	lastMiss atomic.Pointer[time.Time]
 }
 
 const (
 	// formingWait is how long a call waits for a new cluster to reach the level, and formingPoll how often it checks.
 	formingWait = 5 * time.Second
 	formingPoll = 20 * time.Millisecond
+	// missMemory is how long KnownToHave repeats a negative result, and levelReadTimeout limits its reads.
+	missMemory       = 250 * time.Millisecond
+	levelReadTimeout = time.Second
 )
 
 // isOpen reports whether every shard has reached the level. A new cluster serves calls shortly before that, so it is waited for.
@@ -52,6 +57,27 @@ func (g *LevelGate) isOpen(ctx context.Context, level uint32) (bool, error) {
 		}
 	}
 	return true, nil
+}
+
+// KnownToHave reports whether every shard is known to have the level. It needs no quorum and is cheap enough for every claim, but may
+// briefly be false after the level has been raised.
+func (g *LevelGate) KnownToHave(ctx context.Context, level uint32) bool {
+	if g.reached.Load() >= level || g.Forming() {
+		ok, _ := g.isOpen(ctx, level)
+		return ok
+	}
+	if miss := g.lastMiss.Load(); miss != nil && time.Since(*miss) < missMemory {
+		return false
+	}
+	reading, cancel := context.WithTimeout(ctx, levelReadTimeout)
+	defer cancel()
+	ok := query.SeemsToHaveLevel(reading, g.Shards, level)
+	if ok {
+		g.reached.Store(level)
+	} else if ctx.Err() == nil {
+		g.lastMiss.Store(new(time.Now()))
+	}
+	return ok
 }
 
 // ShardHasLevel reports whether a job's shard has reached the level. It does not depend on other shards, and may briefly be false

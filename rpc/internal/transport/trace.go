@@ -141,6 +141,8 @@ func (s *callSpan) annotate(caller *guard.Caller, req, res any) {
 		tenant, job = s.annotateExecution(r.Id)
 	case *carillonv1.LoadJournalRequest:
 		tenant, job = s.annotateExecution(r.Id)
+	case *carillonv1.AwaitJournalRequest:
+		tenant, job = s.annotateExecution(r.Id)
 	case *carillonv1.RecordJournalRequest:
 		s.SetAttributes(attribute.Int("carillon.items", len(r.Items)))
 	case *carillonv1.HeartbeatRequest:

@@ -1085,6 +1085,7 @@ type Item struct {
 	Undeleted       *v1.UndeleteResult     `protobuf:"bytes,27,opt,name=undeleted,proto3" json:"undeleted,omitempty"`
 	Notes           *v1.RequeueNotes       `protobuf:"bytes,28,opt,name=notes,proto3" json:"notes,omitempty"`
 	Entry           *v1.JournalEntry       `protobuf:"bytes,29,opt,name=entry,proto3" json:"entry,omitempty"`
+	Journal         *v1.JournalStatus      `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1241,6 +1242,13 @@ func (x *Item) GetNotes() *v1.RequeueNotes {
 func (x *Item) GetEntry() *v1.JournalEntry {
 	if x != nil {
 		return x.Entry
+	}
+	return nil
+}
+
+func (x *Item) GetJournal() *v1.JournalStatus {
+	if x != nil {
+		return x.Journal
 	}
 	return nil
 }
@@ -4412,7 +4420,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x121\n" +
 	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\x12\x1e\n" +
-	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xa3\x06\n" +
+	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xe1\x06\n" +
 	"\x04Item\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1d\n" +
@@ -4433,7 +4441,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x0fretrying_job_id\x18\x1a \x01(\tR\rretryingJobId\x12A\n" +
 	"\tundeleted\x18\x1b \x01(\v2#.carillon.storage.v1.UndeleteResultR\tundeleted\x127\n" +
 	"\x05notes\x18\x1c \x01(\v2!.carillon.storage.v1.RequeueNotesR\x05notes\x127\n" +
-	"\x05entry\x18\x1d \x01(\v2!.carillon.storage.v1.JournalEntryR\x05entry\"\xa1\x01\n" +
+	"\x05entry\x18\x1d \x01(\v2!.carillon.storage.v1.JournalEntryR\x05entry\x12<\n" +
+	"\ajournal\x18\x1e \x01(\v2\".carillon.storage.v1.JournalStatusR\ajournal\"\xa1\x01\n" +
 	"\aRefusal\x124\n" +
 	"\x04code\x18\x01 \x01(\x0e2 .carillon.cluster.v1.RefusalCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
@@ -4831,11 +4840,12 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*v1.UndeleteResult)(nil),    // 62: carillon.storage.v1.UndeleteResult
 	(*v1.RequeueNotes)(nil),      // 63: carillon.storage.v1.RequeueNotes
 	(*v1.JournalEntry)(nil),      // 64: carillon.storage.v1.JournalEntry
-	(v1.ExecutionKind)(0),        // 65: carillon.storage.v1.ExecutionKind
-	(*ThroughputQuery)(nil),      // 66: carillon.cluster.v1.ThroughputQuery
-	(*Throughput)(nil),           // 67: carillon.cluster.v1.Throughput
-	(*v1.Quota)(nil),             // 68: carillon.storage.v1.Quota
-	(*v1.Usage)(nil),             // 69: carillon.storage.v1.Usage
+	(*v1.JournalStatus)(nil),     // 65: carillon.storage.v1.JournalStatus
+	(v1.ExecutionKind)(0),        // 66: carillon.storage.v1.ExecutionKind
+	(*ThroughputQuery)(nil),      // 67: carillon.cluster.v1.ThroughputQuery
+	(*Throughput)(nil),           // 68: carillon.cluster.v1.Throughput
+	(*v1.Quota)(nil),             // 69: carillon.storage.v1.Quota
+	(*v1.Usage)(nil),             // 70: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
@@ -4859,62 +4869,63 @@ var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
 	62, // 18: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
 	63, // 19: carillon.cluster.v1.Item.notes:type_name -> carillon.storage.v1.RequeueNotes
 	64, // 20: carillon.cluster.v1.Item.entry:type_name -> carillon.storage.v1.JournalEntry
-	0,  // 21: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
-	1,  // 22: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	52, // 23: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	55, // 24: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	55, // 25: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
-	21, // 26: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	65, // 27: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
-	24, // 28: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
-	25, // 29: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
-	27, // 30: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
-	29, // 31: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	66, // 32: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
-	38, // 33: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	40, // 34: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	46, // 35: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	47, // 36: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
-	36, // 37: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
-	34, // 38: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
-	67, // 39: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
-	33, // 40: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
-	35, // 41: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
-	37, // 42: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	39, // 43: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
-	45, // 44: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	41, // 45: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	42, // 46: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	44, // 47: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	68, // 48: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	69, // 49: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 50: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	51, // 51: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 52: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 53: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 54: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 55: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 56: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 57: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 58: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 59: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	48, // 60: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 61: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 62: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 63: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 64: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 65: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 66: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 67: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 68: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 69: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	49, // 70: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 71: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	62, // [62:72] is the sub-list for method output_type
-	52, // [52:62] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	65, // 21: carillon.cluster.v1.Item.journal:type_name -> carillon.storage.v1.JournalStatus
+	0,  // 22: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
+	1,  // 23: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
+	52, // 24: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	55, // 25: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	55, // 26: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	21, // 27: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
+	66, // 28: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	24, // 29: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
+	25, // 30: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
+	27, // 31: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
+	29, // 32: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
+	67, // 33: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
+	38, // 34: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
+	40, // 35: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	46, // 36: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	47, // 37: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	36, // 38: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
+	34, // 39: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
+	68, // 40: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
+	33, // 41: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
+	35, // 42: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
+	37, // 43: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
+	39, // 44: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
+	45, // 45: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	41, // 46: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	42, // 47: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	44, // 48: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	69, // 49: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	70, // 50: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 51: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	51, // 52: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 53: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 54: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 55: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 56: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 57: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 58: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 59: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 60: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	48, // 61: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 62: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 63: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 64: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 65: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 66: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 67: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 68: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 69: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 70: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	49, // 71: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 72: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	63, // [63:73] is the sub-list for method output_type
+	53, // [53:63] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }

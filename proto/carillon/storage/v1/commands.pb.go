@@ -2754,8 +2754,12 @@ type Completion struct {
 	// because a node of an earlier release drops it.
 	WaitForUpgradeMs int64 `protobuf:"varint,12,opt,name=wait_for_upgrade_ms,json=waitForUpgradeMs,proto3" json:"wait_for_upgrade_ms,omitempty"`
 	// Level 4; ignored below it. For SNOOZED, the journal entries to wait for instead of a time; see carillon.v1.Snoozed.
-	Awaits        []string `protobuf:"bytes,13,rep,name=awaits,proto3" json:"awaits,omitempty"`
-	AwaitsAll     bool     `protobuf:"varint,14,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	Awaits    []string `protobuf:"bytes,13,rep,name=awaits,proto3" json:"awaits,omitempty"`
+	AwaitsAll bool     `protobuf:"varint,14,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	// Level 5; ignored below it. These set the fields of the same names in the Execution. They are not part of the digest, because a node
+	// of an earlier release drops them.
+	ReceivedOrder *uint32 `protobuf:"varint,15,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
+	FailedStep    string  `protobuf:"bytes,16,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2888,6 +2892,20 @@ func (x *Completion) GetAwaitsAll() bool {
 	return false
 }
 
+func (x *Completion) GetReceivedOrder() uint32 {
+	if x != nil && x.ReceivedOrder != nil {
+		return *x.ReceivedOrder
+	}
+	return 0
+}
+
+func (x *Completion) GetFailedStep() string {
+	if x != nil {
+		return x.FailedStep
+	}
+	return ""
+}
+
 // JournalWrites has at most 1,000 items, each with its own result.
 type JournalWrites struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2939,7 +2957,7 @@ type JournalWrite struct {
 	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Fencing     uint64                 `protobuf:"varint,2,opt,name=fencing,proto3" json:"fencing,omitempty"`
 	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// Any kind but SIGNAL.
+	// RUN, SLEEP, WAIT or CHILD. It is unset with failure or finish, so that a shard below level 5 refuses those.
 	Kind JournalKind `protobuf:"varint,4,opt,name=kind,proto3,enum=carillon.storage.v1.JournalKind" json:"kind,omitempty"`
 	// For RUN.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
@@ -2951,7 +2969,17 @@ type JournalWrite struct {
 	Signals  []string `protobuf:"bytes,9,rep,name=signals,proto3" json:"signals,omitempty"`
 	Children []string `protobuf:"bytes,10,rep,name=children,proto3" json:"children,omitempty"`
 	// For CHILD. The state machine chooses its tenant and id.
-	Child         *CreateJob `protobuf:"bytes,11,opt,name=child,proto3" json:"child,omitempty"`
+	Child *CreateJob `protobuf:"bytes,11,opt,name=child,proto3" json:"child,omitempty"`
+	// Level 5; ignored below it. For RUN and failure: as in carillon.v1.RecordJournalItem and JournalEntry.
+	Policy    *StepPolicy `protobuf:"bytes,12,opt,name=policy,proto3" json:"policy,omitempty"`
+	RunTimeUs int64       `protobuf:"varint,13,opt,name=run_time_us,json=runTimeUs,proto3" json:"run_time_us,omitempty"`
+	HadRoom   bool        `protobuf:"varint,14,opt,name=had_room,json=hadRoom,proto3" json:"had_room,omitempty"`
+	// Level 5. A failed call of the function. It needs a policy. delay_ms and has_delay replace the policy's backoff.
+	Failure *StepFailure `protobuf:"bytes,15,opt,name=failure,proto3" json:"failure,omitempty"`
+	// Level 5. Instead of adding an entry, finish those of these sleeps and waits that have ended, in the order of their events.
+	// finish_rows, at most 1,000, limits how many of them and of their signals and children are read.
+	Finish        []string `protobuf:"bytes,16,rep,name=finish,proto3" json:"finish,omitempty"`
+	FinishRows    uint32   `protobuf:"varint,17,opt,name=finish_rows,json=finishRows,proto3" json:"finish_rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3063,6 +3091,125 @@ func (x *JournalWrite) GetChild() *CreateJob {
 	return nil
 }
 
+func (x *JournalWrite) GetPolicy() *StepPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *JournalWrite) GetRunTimeUs() int64 {
+	if x != nil {
+		return x.RunTimeUs
+	}
+	return 0
+}
+
+func (x *JournalWrite) GetHadRoom() bool {
+	if x != nil {
+		return x.HadRoom
+	}
+	return false
+}
+
+func (x *JournalWrite) GetFailure() *StepFailure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+func (x *JournalWrite) GetFinish() []string {
+	if x != nil {
+		return x.Finish
+	}
+	return nil
+}
+
+func (x *JournalWrite) GetFinishRows() uint32 {
+	if x != nil {
+		return x.FinishRows
+	}
+	return 0
+}
+
+// StepFailure is a failed call of a function. carillon.v1.JournalFailure describes the fields.
+type StepFailure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attempt       uint32                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	ErrorType     string                 `protobuf:"bytes,3,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	NonRetryable  bool                   `protobuf:"varint,4,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`
+	TimedOut      bool                   `protobuf:"varint,5,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepFailure) Reset() {
+	*x = StepFailure{}
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepFailure) ProtoMessage() {}
+
+func (x *StepFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepFailure.ProtoReflect.Descriptor instead.
+func (*StepFailure) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *StepFailure) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *StepFailure) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *StepFailure) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *StepFailure) GetNonRetryable() bool {
+	if x != nil {
+		return x.NonRetryable
+	}
+	return false
+}
+
+func (x *StepFailure) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
 // Signal adds a signal to an execution's journal. Its result has one item.
 type Signal struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -3077,7 +3224,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3089,7 +3236,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[32]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3102,7 +3249,7 @@ func (x *Signal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signal.ProtoReflect.Descriptor instead.
 func (*Signal) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{32}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Signal) GetExecutionId() string {
@@ -3148,7 +3295,7 @@ type CancelExecution struct {
 
 func (x *CancelExecution) Reset() {
 	*x = CancelExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3160,7 +3307,7 @@ func (x *CancelExecution) String() string {
 func (*CancelExecution) ProtoMessage() {}
 
 func (x *CancelExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[33]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3173,7 +3320,7 @@ func (x *CancelExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecution.ProtoReflect.Descriptor instead.
 func (*CancelExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{33}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CancelExecution) GetExecutionId() string {
@@ -3218,7 +3365,7 @@ type RetryExecution struct {
 
 func (x *RetryExecution) Reset() {
 	*x = RetryExecution{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3230,7 +3377,7 @@ func (x *RetryExecution) String() string {
 func (*RetryExecution) ProtoMessage() {}
 
 func (x *RetryExecution) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[34]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3243,7 +3390,7 @@ func (x *RetryExecution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryExecution.ProtoReflect.Descriptor instead.
 func (*RetryExecution) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{34}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RetryExecution) GetExecutionId() string {
@@ -3281,7 +3428,7 @@ type RequeueDead struct {
 
 func (x *RequeueDead) Reset() {
 	*x = RequeueDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3440,7 @@ func (x *RequeueDead) String() string {
 func (*RequeueDead) ProtoMessage() {}
 
 func (x *RequeueDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[35]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3453,7 @@ func (x *RequeueDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequeueDead.ProtoReflect.Descriptor instead.
 func (*RequeueDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{35}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RequeueDead) GetExecutionIds() []string {
@@ -3343,7 +3490,7 @@ type PurgeDead struct {
 
 func (x *PurgeDead) Reset() {
 	*x = PurgeDead{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3502,7 @@ func (x *PurgeDead) String() string {
 func (*PurgeDead) ProtoMessage() {}
 
 func (x *PurgeDead) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[36]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3515,7 @@ func (x *PurgeDead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDead.ProtoReflect.Descriptor instead.
 func (*PurgeDead) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{36}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PurgeDead) GetExecutionIds() []string {
@@ -3410,7 +3557,7 @@ type StartTask struct {
 
 func (x *StartTask) Reset() {
 	*x = StartTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3422,7 +3569,7 @@ func (x *StartTask) String() string {
 func (*StartTask) ProtoMessage() {}
 
 func (x *StartTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[37]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3435,7 +3582,7 @@ func (x *StartTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartTask.ProtoReflect.Descriptor instead.
 func (*StartTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{37}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StartTask) GetId() string {
@@ -3501,7 +3648,7 @@ type StepTask struct {
 
 func (x *StepTask) Reset() {
 	*x = StepTask{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3513,7 +3660,7 @@ func (x *StepTask) String() string {
 func (*StepTask) ProtoMessage() {}
 
 func (x *StepTask) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[38]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3526,7 +3673,7 @@ func (x *StepTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTask.ProtoReflect.Descriptor instead.
 func (*StepTask) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{38}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StepTask) GetId() string {
@@ -3590,7 +3737,7 @@ type StartBackfill struct {
 
 func (x *StartBackfill) Reset() {
 	*x = StartBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3749,7 @@ func (x *StartBackfill) String() string {
 func (*StartBackfill) ProtoMessage() {}
 
 func (x *StartBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[39]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +3762,7 @@ func (x *StartBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartBackfill.ProtoReflect.Descriptor instead.
 func (*StartBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{39}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StartBackfill) GetTenant() string {
@@ -3714,7 +3861,7 @@ type CancelBackfill struct {
 
 func (x *CancelBackfill) Reset() {
 	*x = CancelBackfill{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +3873,7 @@ func (x *CancelBackfill) String() string {
 func (*CancelBackfill) ProtoMessage() {}
 
 func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[40]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +3886,7 @@ func (x *CancelBackfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelBackfill.ProtoReflect.Descriptor instead.
 func (*CancelBackfill) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{40}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CancelBackfill) GetTenant() string {
@@ -3776,7 +3923,7 @@ type Housekeep struct {
 
 func (x *Housekeep) Reset() {
 	*x = Housekeep{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3935,7 @@ func (x *Housekeep) String() string {
 func (*Housekeep) ProtoMessage() {}
 
 func (x *Housekeep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[41]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3948,7 @@ func (x *Housekeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Housekeep.ProtoReflect.Descriptor instead.
 func (*Housekeep) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{41}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Housekeep) GetLimit() uint32 {
@@ -3837,7 +3984,7 @@ type Verify struct {
 
 func (x *Verify) Reset() {
 	*x = Verify{}
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3849,7 +3996,7 @@ func (x *Verify) String() string {
 func (*Verify) ProtoMessage() {}
 
 func (x *Verify) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_commands_proto_msgTypes[42]
+	mi := &file_carillon_storage_v1_commands_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3862,7 +4009,7 @@ func (x *Verify) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verify.ProtoReflect.Descriptor instead.
 func (*Verify) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{42}
+	return file_carillon_storage_v1_commands_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Verify) GetId() string {
@@ -4134,7 +4281,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x17worker_enforces_timeout\x18\n" +
 	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xdc\x03\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xbc\x04\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -4152,9 +4299,13 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\x12\x16\n" +
 	"\x06awaits\x18\r \x03(\tR\x06awaits\x12\x1d\n" +
 	"\n" +
-	"awaits_all\x18\x0e \x01(\bR\tawaitsAll\"H\n" +
+	"awaits_all\x18\x0e \x01(\bR\tawaitsAll\x12*\n" +
+	"\x0ereceived_order\x18\x0f \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
+	"\vfailed_step\x18\x10 \x01(\tR\n" +
+	"failedStepB\x11\n" +
+	"\x0f_received_order\"H\n" +
 	"\rJournalWrites\x127\n" +
-	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xea\x02\n" +
+	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xd3\x04\n" +
 	"\fJournalWrite\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x12\n" +
@@ -4167,7 +4318,21 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\asignals\x18\t \x03(\tR\asignals\x12\x1a\n" +
 	"\bchildren\x18\n" +
 	" \x03(\tR\bchildren\x124\n" +
-	"\x05child\x18\v \x01(\v2\x1e.carillon.storage.v1.CreateJobR\x05child\"m\n" +
+	"\x05child\x18\v \x01(\v2\x1e.carillon.storage.v1.CreateJobR\x05child\x127\n" +
+	"\x06policy\x18\f \x01(\v2\x1f.carillon.storage.v1.StepPolicyR\x06policy\x12\x1e\n" +
+	"\vrun_time_us\x18\r \x01(\x03R\trunTimeUs\x12\x19\n" +
+	"\bhad_room\x18\x0e \x01(\bR\ahadRoom\x12:\n" +
+	"\afailure\x18\x0f \x01(\v2 .carillon.storage.v1.StepFailureR\afailure\x12\x16\n" +
+	"\x06finish\x18\x10 \x03(\tR\x06finish\x12\x1f\n" +
+	"\vfinish_rows\x18\x11 \x01(\rR\n" +
+	"finishRows\"\x9e\x01\n" +
+	"\vStepFailure\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x03 \x01(\tR\terrorType\x12#\n" +
+	"\rnon_retryable\x18\x04 \x01(\bR\fnonRetryable\x12\x1b\n" +
+	"\ttimed_out\x18\x05 \x01(\bR\btimedOut\"m\n" +
 	"\x06Signal\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\fR\x04hint\x12\x12\n" +
@@ -4250,7 +4415,7 @@ func file_carillon_storage_v1_commands_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_commands_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_carillon_storage_v1_commands_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(LimitOf)(0),              // 0: carillon.storage.v1.LimitOf
 	(*Entry)(nil),             // 1: carillon.storage.v1.Entry
@@ -4285,42 +4450,44 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*Completion)(nil),        // 30: carillon.storage.v1.Completion
 	(*JournalWrites)(nil),     // 31: carillon.storage.v1.JournalWrites
 	(*JournalWrite)(nil),      // 32: carillon.storage.v1.JournalWrite
-	(*Signal)(nil),            // 33: carillon.storage.v1.Signal
-	(*CancelExecution)(nil),   // 34: carillon.storage.v1.CancelExecution
-	(*RetryExecution)(nil),    // 35: carillon.storage.v1.RetryExecution
-	(*RequeueDead)(nil),       // 36: carillon.storage.v1.RequeueDead
-	(*PurgeDead)(nil),         // 37: carillon.storage.v1.PurgeDead
-	(*StartTask)(nil),         // 38: carillon.storage.v1.StartTask
-	(*StepTask)(nil),          // 39: carillon.storage.v1.StepTask
-	(*StartBackfill)(nil),     // 40: carillon.storage.v1.StartBackfill
-	(*CancelBackfill)(nil),    // 41: carillon.storage.v1.CancelBackfill
-	(*Housekeep)(nil),         // 42: carillon.storage.v1.Housekeep
-	(*Verify)(nil),            // 43: carillon.storage.v1.Verify
-	(*QueueSettings)(nil),     // 44: carillon.storage.v1.QueueSettings
-	(*TenantSettings)(nil),    // 45: carillon.storage.v1.TenantSettings
-	(*PauseRule)(nil),         // 46: carillon.storage.v1.PauseRule
-	(*ReleaseQuarantine)(nil), // 47: carillon.storage.v1.ReleaseQuarantine
-	(*Repair)(nil),            // 48: carillon.storage.v1.Repair
-	(*BeginSplit)(nil),        // 49: carillon.storage.v1.BeginSplit
-	(*CancelSplit)(nil),       // 50: carillon.storage.v1.CancelSplit
-	(*SealSplit)(nil),         // 51: carillon.storage.v1.SealSplit
-	(*UndeleteJobs)(nil),      // 52: carillon.storage.v1.UndeleteJobs
-	(*AuditRecord)(nil),       // 53: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),           // 54: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 55: carillon.storage.v1.Schedule
-	(CatchUp)(0),              // 56: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),          // 57: carillon.storage.v1.KeyValue
-	(*Template)(nil),          // 58: carillon.storage.v1.Template
-	(Overlap)(0),              // 59: carillon.storage.v1.Overlap
-	(JobState)(0),             // 60: carillon.storage.v1.JobState
-	(*Pause)(nil),             // 61: carillon.storage.v1.Pause
-	(*LogLine)(nil),           // 62: carillon.storage.v1.LogLine
-	(Outcome)(0),              // 63: carillon.storage.v1.Outcome
-	(JournalKind)(0),          // 64: carillon.storage.v1.JournalKind
-	(*DeadLetterOrder)(nil),   // 65: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 66: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 67: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 68: carillon.storage.v1.Origin
+	(*StepFailure)(nil),       // 33: carillon.storage.v1.StepFailure
+	(*Signal)(nil),            // 34: carillon.storage.v1.Signal
+	(*CancelExecution)(nil),   // 35: carillon.storage.v1.CancelExecution
+	(*RetryExecution)(nil),    // 36: carillon.storage.v1.RetryExecution
+	(*RequeueDead)(nil),       // 37: carillon.storage.v1.RequeueDead
+	(*PurgeDead)(nil),         // 38: carillon.storage.v1.PurgeDead
+	(*StartTask)(nil),         // 39: carillon.storage.v1.StartTask
+	(*StepTask)(nil),          // 40: carillon.storage.v1.StepTask
+	(*StartBackfill)(nil),     // 41: carillon.storage.v1.StartBackfill
+	(*CancelBackfill)(nil),    // 42: carillon.storage.v1.CancelBackfill
+	(*Housekeep)(nil),         // 43: carillon.storage.v1.Housekeep
+	(*Verify)(nil),            // 44: carillon.storage.v1.Verify
+	(*QueueSettings)(nil),     // 45: carillon.storage.v1.QueueSettings
+	(*TenantSettings)(nil),    // 46: carillon.storage.v1.TenantSettings
+	(*PauseRule)(nil),         // 47: carillon.storage.v1.PauseRule
+	(*ReleaseQuarantine)(nil), // 48: carillon.storage.v1.ReleaseQuarantine
+	(*Repair)(nil),            // 49: carillon.storage.v1.Repair
+	(*BeginSplit)(nil),        // 50: carillon.storage.v1.BeginSplit
+	(*CancelSplit)(nil),       // 51: carillon.storage.v1.CancelSplit
+	(*SealSplit)(nil),         // 52: carillon.storage.v1.SealSplit
+	(*UndeleteJobs)(nil),      // 53: carillon.storage.v1.UndeleteJobs
+	(*AuditRecord)(nil),       // 54: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 55: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 56: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 57: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 58: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 59: carillon.storage.v1.Template
+	(Overlap)(0),              // 60: carillon.storage.v1.Overlap
+	(JobState)(0),             // 61: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 62: carillon.storage.v1.Pause
+	(*LogLine)(nil),           // 63: carillon.storage.v1.LogLine
+	(Outcome)(0),              // 64: carillon.storage.v1.Outcome
+	(JournalKind)(0),          // 65: carillon.storage.v1.JournalKind
+	(*StepPolicy)(nil),        // 66: carillon.storage.v1.StepPolicy
+	(*DeadLetterOrder)(nil),   // 67: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 68: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 69: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 70: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -4333,40 +4500,40 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	26, // 7: carillon.storage.v1.Command.claim:type_name -> carillon.storage.v1.Claim
 	27, // 8: carillon.storage.v1.Command.heartbeats:type_name -> carillon.storage.v1.Heartbeats
 	29, // 9: carillon.storage.v1.Command.completions:type_name -> carillon.storage.v1.Completions
-	34, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
-	36, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
-	37, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
-	38, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
-	39, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
-	44, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
-	45, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
-	42, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
+	35, // 10: carillon.storage.v1.Command.cancel_execution:type_name -> carillon.storage.v1.CancelExecution
+	37, // 11: carillon.storage.v1.Command.requeue_dead:type_name -> carillon.storage.v1.RequeueDead
+	38, // 12: carillon.storage.v1.Command.purge_dead:type_name -> carillon.storage.v1.PurgeDead
+	39, // 13: carillon.storage.v1.Command.start_task:type_name -> carillon.storage.v1.StartTask
+	40, // 14: carillon.storage.v1.Command.step_task:type_name -> carillon.storage.v1.StepTask
+	45, // 15: carillon.storage.v1.Command.put_queue:type_name -> carillon.storage.v1.QueueSettings
+	46, // 16: carillon.storage.v1.Command.put_tenant:type_name -> carillon.storage.v1.TenantSettings
+	43, // 17: carillon.storage.v1.Command.housekeep:type_name -> carillon.storage.v1.Housekeep
 	17, // 18: carillon.storage.v1.Command.raise_level:type_name -> carillon.storage.v1.RaiseLevel
-	43, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
+	44, // 19: carillon.storage.v1.Command.verify:type_name -> carillon.storage.v1.Verify
 	13, // 20: carillon.storage.v1.Command.expand:type_name -> carillon.storage.v1.Expand
 	15, // 21: carillon.storage.v1.Command.set_zone_version:type_name -> carillon.storage.v1.SetZoneVersion
-	46, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
+	47, // 22: carillon.storage.v1.Command.put_pause_rule:type_name -> carillon.storage.v1.PauseRule
 	21, // 23: carillon.storage.v1.Command.put_job:type_name -> carillon.storage.v1.PutJob
-	40, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
-	41, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
+	41, // 24: carillon.storage.v1.Command.start_backfill:type_name -> carillon.storage.v1.StartBackfill
+	42, // 25: carillon.storage.v1.Command.cancel_backfill:type_name -> carillon.storage.v1.CancelBackfill
 	7,  // 26: carillon.storage.v1.Command.set_permits:type_name -> carillon.storage.v1.SetPermits
 	9,  // 27: carillon.storage.v1.Command.ask_permits:type_name -> carillon.storage.v1.AskPermits
 	5,  // 28: carillon.storage.v1.Command.count_usage:type_name -> carillon.storage.v1.CountUsage
 	4,  // 29: carillon.storage.v1.Command.put_audit:type_name -> carillon.storage.v1.PutAudit
-	35, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
-	47, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
-	48, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
-	49, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
-	50, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
-	51, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
-	52, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
+	36, // 30: carillon.storage.v1.Command.retry_execution:type_name -> carillon.storage.v1.RetryExecution
+	48, // 31: carillon.storage.v1.Command.release_quarantine:type_name -> carillon.storage.v1.ReleaseQuarantine
+	49, // 32: carillon.storage.v1.Command.repair:type_name -> carillon.storage.v1.Repair
+	50, // 33: carillon.storage.v1.Command.begin_split:type_name -> carillon.storage.v1.BeginSplit
+	51, // 34: carillon.storage.v1.Command.cancel_split:type_name -> carillon.storage.v1.CancelSplit
+	52, // 35: carillon.storage.v1.Command.seal_split:type_name -> carillon.storage.v1.SealSplit
+	53, // 36: carillon.storage.v1.Command.undelete_jobs:type_name -> carillon.storage.v1.UndeleteJobs
 	31, // 37: carillon.storage.v1.Command.journal_writes:type_name -> carillon.storage.v1.JournalWrites
-	33, // 38: carillon.storage.v1.Command.signal:type_name -> carillon.storage.v1.Signal
+	34, // 38: carillon.storage.v1.Command.signal:type_name -> carillon.storage.v1.Signal
 	3,  // 39: carillon.storage.v1.Command.forget_settings:type_name -> carillon.storage.v1.ForgetSettings
-	44, // 40: carillon.storage.v1.ForgetSettings.queues:type_name -> carillon.storage.v1.QueueSettings
-	45, // 41: carillon.storage.v1.ForgetSettings.tenants:type_name -> carillon.storage.v1.TenantSettings
-	46, // 42: carillon.storage.v1.ForgetSettings.rules:type_name -> carillon.storage.v1.PauseRule
-	53, // 43: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	45, // 40: carillon.storage.v1.ForgetSettings.queues:type_name -> carillon.storage.v1.QueueSettings
+	46, // 41: carillon.storage.v1.ForgetSettings.tenants:type_name -> carillon.storage.v1.TenantSettings
+	47, // 42: carillon.storage.v1.ForgetSettings.rules:type_name -> carillon.storage.v1.PauseRule
+	54, // 43: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
 	6,  // 44: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
 	8,  // 45: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
 	0,  // 46: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
@@ -4375,43 +4542,45 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	11, // 49: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
 	12, // 50: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
 	14, // 51: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	54, // 52: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	55, // 52: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
 	19, // 53: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	55, // 54: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	56, // 55: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	57, // 56: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	58, // 57: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	59, // 58: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	54, // 59: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	55, // 60: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	56, // 61: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	57, // 62: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	58, // 63: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	60, // 64: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	59, // 65: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	54, // 66: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	61, // 67: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	56, // 54: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	57, // 55: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	58, // 56: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	59, // 57: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	60, // 58: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	55, // 59: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	56, // 60: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	57, // 61: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	58, // 62: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	59, // 63: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	61, // 64: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	60, // 65: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	55, // 66: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	62, // 67: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
 	19, // 68: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
 	25, // 69: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
 	28, // 70: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	62, // 71: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
+	63, // 71: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
 	30, // 72: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	63, // 73: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	62, // 74: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
+	64, // 73: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	63, // 74: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
 	32, // 75: carillon.storage.v1.JournalWrites.items:type_name -> carillon.storage.v1.JournalWrite
-	64, // 76: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
+	65, // 76: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
 	19, // 77: carillon.storage.v1.JournalWrite.child:type_name -> carillon.storage.v1.CreateJob
-	65, // 78: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	65, // 79: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	66, // 80: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	67, // 81: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	65, // 82: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	68, // 83: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	84, // [84:84] is the sub-list for method output_type
-	84, // [84:84] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	66, // 78: carillon.storage.v1.JournalWrite.policy:type_name -> carillon.storage.v1.StepPolicy
+	33, // 79: carillon.storage.v1.JournalWrite.failure:type_name -> carillon.storage.v1.StepFailure
+	67, // 80: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	67, // 81: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	68, // 82: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	69, // 83: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	67, // 84: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	70, // 85: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	86, // [86:86] is the sub-list for method output_type
+	86, // [86:86] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -4425,13 +4594,14 @@ func file_carillon_storage_v1_commands_proto_init() {
 	file_carillon_storage_v1_repair_proto_init()
 	file_carillon_storage_v1_split_proto_init()
 	file_carillon_storage_v1_undelete_proto_init()
+	file_carillon_storage_v1_commands_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_commands_proto_rawDesc), len(file_carillon_storage_v1_commands_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -33,6 +33,8 @@ const (
 	JournalKind_JOURNAL_KIND_WAIT        JournalKind = 3
 	JournalKind_JOURNAL_KIND_CHILD       JournalKind = 4
 	JournalKind_JOURNAL_KIND_SIGNAL      JournalKind = 5
+	// Level 5. Its name is empty.
+	JournalKind_JOURNAL_KIND_CANCELLATION JournalKind = 6
 )
 
 // Enum value maps for JournalKind.
@@ -44,14 +46,16 @@ var (
 		3: "JOURNAL_KIND_WAIT",
 		4: "JOURNAL_KIND_CHILD",
 		5: "JOURNAL_KIND_SIGNAL",
+		6: "JOURNAL_KIND_CANCELLATION",
 	}
 	JournalKind_value = map[string]int32{
-		"JOURNAL_KIND_UNSPECIFIED": 0,
-		"JOURNAL_KIND_RUN":         1,
-		"JOURNAL_KIND_SLEEP":       2,
-		"JOURNAL_KIND_WAIT":        3,
-		"JOURNAL_KIND_CHILD":       4,
-		"JOURNAL_KIND_SIGNAL":      5,
+		"JOURNAL_KIND_UNSPECIFIED":  0,
+		"JOURNAL_KIND_RUN":          1,
+		"JOURNAL_KIND_SLEEP":        2,
+		"JOURNAL_KIND_WAIT":         3,
+		"JOURNAL_KIND_CHILD":        4,
+		"JOURNAL_KIND_SIGNAL":       5,
+		"JOURNAL_KIND_CANCELLATION": 6,
 	}
 )
 
@@ -165,9 +169,11 @@ type JournalIndex struct {
 	Cancelling bool   `protobuf:"varint,9,opt,name=cancelling,proto3" json:"cancelling,omitempty"`
 	CancelFrom string `protobuf:"bytes,10,opt,name=cancel_from,json=cancelFrom,proto3" json:"cancel_from,omitempty"`
 	// When the journal is removed. 0 while the execution is unfinished, a dead letter or a step of a stored run.
-	ExpiresMs     int64 `protobuf:"varint,11,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ExpiresMs int64 `protobuf:"varint,11,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// Level 5. Set if the journal has an entry of the kind CANCELLATION.
+	HasCancellation bool `protobuf:"varint,12,opt,name=has_cancellation,json=hasCancellation,proto3" json:"has_cancellation,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JournalIndex) Reset() {
@@ -277,6 +283,90 @@ func (x *JournalIndex) GetExpiresMs() int64 {
 	return 0
 }
 
+func (x *JournalIndex) GetHasCancellation() bool {
+	if x != nil {
+		return x.HasCancellation
+	}
+	return false
+}
+
+// JournalStatus describes a journal in a result. It is not stored. carillon.v1.JournalStatus describes the fields.
+type JournalStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LastOrder     uint32                 `protobuf:"varint,1,opt,name=last_order,json=lastOrder,proto3" json:"last_order,omitempty"`
+	FreeEntries   uint32                 `protobuf:"varint,2,opt,name=free_entries,json=freeEntries,proto3" json:"free_entries,omitempty"`
+	FreeBytes     uint32                 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	TimeMs        int64                  `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
+	Cancellation  *JournalEntry          `protobuf:"bytes,5,opt,name=cancellation,proto3" json:"cancellation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalStatus) Reset() {
+	*x = JournalStatus{}
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalStatus) ProtoMessage() {}
+
+func (x *JournalStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalStatus.ProtoReflect.Descriptor instead.
+func (*JournalStatus) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *JournalStatus) GetLastOrder() uint32 {
+	if x != nil {
+		return x.LastOrder
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetFreeEntries() uint32 {
+	if x != nil {
+		return x.FreeEntries
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetFreeBytes() uint32 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *JournalStatus) GetCancellation() *JournalEntry {
+	if x != nil {
+		return x.Cancellation
+	}
+	return nil
+}
+
 // JournalEntry is one row of a journal. carillon.v1.JournalEntry describes the fields.
 type JournalEntry struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -297,15 +387,22 @@ type JournalEntry struct {
 	FinishedChild  string   `protobuf:"bytes,14,opt,name=finished_child,json=finishedChild,proto3" json:"finished_child,omitempty"`
 	ChildJobId     string   `protobuf:"bytes,15,opt,name=child_job_id,json=childJobId,proto3" json:"child_job_id,omitempty"`
 	SentBy         string   `protobuf:"bytes,16,opt,name=sent_by,json=sentBy,proto3" json:"sent_by,omitempty"`
-	// Orders signals and finished children among each other and among the positions.
-	FinishOrder   uint32 `protobuf:"varint,17,opt,name=finish_order,json=finishOrder,proto3" json:"finish_order,omitempty"`
+	// Orders the finished entries among each other and among the positions.
+	FinishOrder uint32 `protobuf:"varint,17,opt,name=finish_order,json=finishOrder,proto3" json:"finish_order,omitempty"`
+	// Level 5. These describe the calls of a function.
+	Policy    *StepPolicy `protobuf:"bytes,18,opt,name=policy,proto3" json:"policy,omitempty"`
+	Failures  uint32      `protobuf:"varint,19,opt,name=failures,proto3" json:"failures,omitempty"`
+	ErrorType string      `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	TimedOut  bool        `protobuf:"varint,21,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	// In microseconds, because many functions take less than a millisecond. 0 if it is unknown.
+	RunTimeUs     int64 `protobuf:"varint,22,opt,name=run_time_us,json=runTimeUs,proto3" json:"run_time_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JournalEntry) Reset() {
 	*x = JournalEntry{}
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[1]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -317,7 +414,7 @@ func (x *JournalEntry) String() string {
 func (*JournalEntry) ProtoMessage() {}
 
 func (x *JournalEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[1]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -330,7 +427,7 @@ func (x *JournalEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalEntry.ProtoReflect.Descriptor instead.
 func (*JournalEntry) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{1}
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *JournalEntry) GetName() string {
@@ -452,6 +549,111 @@ func (x *JournalEntry) GetFinishOrder() uint32 {
 	return 0
 }
 
+func (x *JournalEntry) GetPolicy() *StepPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *JournalEntry) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *JournalEntry) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *JournalEntry) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *JournalEntry) GetRunTimeUs() int64 {
+	if x != nil {
+		return x.RunTimeUs
+	}
+	return 0
+}
+
+// StepPolicy is a carillon.v1.StepPolicy with its defaults filled in. Level 5.
+type StepPolicy struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	MaxAttempts      uint32                 `protobuf:"varint,1,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
+	InitialBackoffMs int64                  `protobuf:"varint,2,opt,name=initial_backoff_ms,json=initialBackoffMs,proto3" json:"initial_backoff_ms,omitempty"`
+	MaxBackoffMs     int64                  `protobuf:"varint,3,opt,name=max_backoff_ms,json=maxBackoffMs,proto3" json:"max_backoff_ms,omitempty"`
+	// 0 for no limit.
+	TimeoutMs     int64 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepPolicy) Reset() {
+	*x = StepPolicy{}
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepPolicy) ProtoMessage() {}
+
+func (x *StepPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepPolicy.ProtoReflect.Descriptor instead.
+func (*StepPolicy) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StepPolicy) GetMaxAttempts() uint32 {
+	if x != nil {
+		return x.MaxAttempts
+	}
+	return 0
+}
+
+func (x *StepPolicy) GetInitialBackoffMs() int64 {
+	if x != nil {
+		return x.InitialBackoffMs
+	}
+	return 0
+}
+
+func (x *StepPolicy) GetMaxBackoffMs() int64 {
+	if x != nil {
+		return x.MaxBackoffMs
+	}
+	return 0
+}
+
+func (x *StepPolicy) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
 // Suspension says what a retrying execution waits for. carillon.v1.Suspension describes the fields.
 type Suspension struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -468,7 +670,7 @@ type Suspension struct {
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[2]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -480,7 +682,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[2]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -493,7 +695,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{2}
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Suspension) GetName() string {
@@ -555,7 +757,7 @@ type Parent struct {
 
 func (x *Parent) Reset() {
 	*x = Parent{}
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[3]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +769,7 @@ func (x *Parent) String() string {
 func (*Parent) ProtoMessage() {}
 
 func (x *Parent) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[3]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +782,7 @@ func (x *Parent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parent.ProtoReflect.Descriptor instead.
 func (*Parent) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{3}
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Parent) GetExecutionId() string {
@@ -622,7 +824,7 @@ var File_carillon_storage_v1_journal_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\xe1\x02\n" +
+	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\x8c\x03\n" +
 	"\fJournalIndex\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
@@ -642,7 +844,16 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	" \x01(\tR\n" +
 	"cancelFrom\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\v \x01(\x03R\texpiresMs\"\xb8\x04\n" +
+	"expires_ms\x18\v \x01(\x03R\texpiresMs\x12)\n" +
+	"\x10has_cancellation\x18\f \x01(\bR\x0fhasCancellation\"\xd0\x01\n" +
+	"\rJournalStatus\x12\x1d\n" +
+	"\n" +
+	"last_order\x18\x01 \x01(\rR\tlastOrder\x12!\n" +
+	"\ffree_entries\x18\x02 \x01(\rR\vfreeEntries\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x03 \x01(\rR\tfreeBytes\x12\x17\n" +
+	"\atime_ms\x18\x04 \x01(\x03R\x06timeMs\x12E\n" +
+	"\fcancellation\x18\x05 \x01(\v2!.carillon.storage.v1.JournalEntryR\fcancellation\"\xe9\x05\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x04kind\x18\x02 \x01(\x0e2 .carillon.storage.v1.JournalKindR\x04kind\x127\n" +
@@ -665,7 +876,20 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\fchild_job_id\x18\x0f \x01(\tR\n" +
 	"childJobId\x12\x17\n" +
 	"\asent_by\x18\x10 \x01(\tR\x06sentBy\x12!\n" +
-	"\ffinish_order\x18\x11 \x01(\rR\vfinishOrder\"\xac\x01\n" +
+	"\ffinish_order\x18\x11 \x01(\rR\vfinishOrder\x127\n" +
+	"\x06policy\x18\x12 \x01(\v2\x1f.carillon.storage.v1.StepPolicyR\x06policy\x12\x1a\n" +
+	"\bfailures\x18\x13 \x01(\rR\bfailures\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x14 \x01(\tR\terrorType\x12\x1b\n" +
+	"\ttimed_out\x18\x15 \x01(\bR\btimedOut\x12\x1e\n" +
+	"\vrun_time_us\x18\x16 \x01(\x03R\trunTimeUs\"\xa2\x01\n" +
+	"\n" +
+	"StepPolicy\x12!\n" +
+	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12,\n" +
+	"\x12initial_backoff_ms\x18\x02 \x01(\x03R\x10initialBackoffMs\x12$\n" +
+	"\x0emax_backoff_ms\x18\x03 \x01(\x03R\fmaxBackoffMs\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x04 \x01(\x03R\ttimeoutMs\"\xac\x01\n" +
 	"\n" +
 	"Suspension\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
@@ -680,14 +904,15 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\bone_shot\x18\x02 \x01(\bR\aoneShot\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
 	"\x05depth\x18\x04 \x01(\rR\x05depth\x12\x1a\n" +
-	"\breported\x18\x05 \x01(\bR\breported*\xa1\x01\n" +
+	"\breported\x18\x05 \x01(\bR\breported*\xc0\x01\n" +
 	"\vJournalKind\x12\x1c\n" +
 	"\x18JOURNAL_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOURNAL_KIND_RUN\x10\x01\x12\x16\n" +
 	"\x12JOURNAL_KIND_SLEEP\x10\x02\x12\x15\n" +
 	"\x11JOURNAL_KIND_WAIT\x10\x03\x12\x16\n" +
 	"\x12JOURNAL_KIND_CHILD\x10\x04\x12\x17\n" +
-	"\x13JOURNAL_KIND_SIGNAL\x10\x05*\xd1\x01\n" +
+	"\x13JOURNAL_KIND_SIGNAL\x10\x05\x12\x1d\n" +
+	"\x19JOURNAL_KIND_CANCELLATION\x10\x06*\xd1\x01\n" +
 	"\fJournalState\x12\x1d\n" +
 	"\x19JOURNAL_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15JOURNAL_STATE_PENDING\x10\x01\x12\x16\n" +
@@ -710,23 +935,27 @@ func file_carillon_storage_v1_journal_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_journal_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_carillon_storage_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_carillon_storage_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_carillon_storage_v1_journal_proto_goTypes = []any{
-	(JournalKind)(0),     // 0: carillon.storage.v1.JournalKind
-	(JournalState)(0),    // 1: carillon.storage.v1.JournalState
-	(*JournalIndex)(nil), // 2: carillon.storage.v1.JournalIndex
-	(*JournalEntry)(nil), // 3: carillon.storage.v1.JournalEntry
-	(*Suspension)(nil),   // 4: carillon.storage.v1.Suspension
-	(*Parent)(nil),       // 5: carillon.storage.v1.Parent
+	(JournalKind)(0),      // 0: carillon.storage.v1.JournalKind
+	(JournalState)(0),     // 1: carillon.storage.v1.JournalState
+	(*JournalIndex)(nil),  // 2: carillon.storage.v1.JournalIndex
+	(*JournalStatus)(nil), // 3: carillon.storage.v1.JournalStatus
+	(*JournalEntry)(nil),  // 4: carillon.storage.v1.JournalEntry
+	(*StepPolicy)(nil),    // 5: carillon.storage.v1.StepPolicy
+	(*Suspension)(nil),    // 6: carillon.storage.v1.Suspension
+	(*Parent)(nil),        // 7: carillon.storage.v1.Parent
 }
 var file_carillon_storage_v1_journal_proto_depIdxs = []int32{
-	0, // 0: carillon.storage.v1.JournalEntry.kind:type_name -> carillon.storage.v1.JournalKind
-	1, // 1: carillon.storage.v1.JournalEntry.state:type_name -> carillon.storage.v1.JournalState
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 0: carillon.storage.v1.JournalStatus.cancellation:type_name -> carillon.storage.v1.JournalEntry
+	0, // 1: carillon.storage.v1.JournalEntry.kind:type_name -> carillon.storage.v1.JournalKind
+	1, // 2: carillon.storage.v1.JournalEntry.state:type_name -> carillon.storage.v1.JournalState
+	5, // 3: carillon.storage.v1.JournalEntry.policy:type_name -> carillon.storage.v1.StepPolicy
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_journal_proto_init() }
@@ -740,7 +969,7 @@ func file_carillon_storage_v1_journal_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_journal_proto_rawDesc), len(file_carillon_storage_v1_journal_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2908,8 +2908,12 @@ type Execution struct {
 	IgnoresStartDeadline bool `protobuf:"varint,76,opt,name=ignores_start_deadline,json=ignoresStartDeadline,proto3" json:"ignores_start_deadline,omitempty"`
 	// Level 5. Set if the execution has jitter, and its ready key holds its due time instead of its nominal time.
 	ReadyKeyHasOffset bool `protobuf:"varint,77,opt,name=ready_key_has_offset,json=readyKeyHasOffset,proto3" json:"ready_key_has_offset,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Level 5. The highest finish_order that the handler had received at its latest suspension, if the worker reported it.
+	ReceivedOrder *uint32 `protobuf:"varint,85,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
+	// Level 5. The failed function whose error ended the latest attempt. A requeue forgets its entry. Recording an entry clears it.
+	FailedStep    string `protobuf:"bytes,86,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Execution) Reset() {
@@ -3325,6 +3329,20 @@ func (x *Execution) GetReadyKeyHasOffset() bool {
 		return x.ReadyKeyHasOffset
 	}
 	return false
+}
+
+func (x *Execution) GetReceivedOrder() uint32 {
+	if x != nil && x.ReceivedOrder != nil {
+		return *x.ReceivedOrder
+	}
+	return 0
+}
+
+func (x *Execution) GetFailedStep() string {
+	if x != nil {
+		return x.FailedStep
+	}
+	return ""
 }
 
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
@@ -4322,6 +4340,8 @@ type Meta struct {
 	// Level 4. Counters: the journal entries that handlers have added, and the signals that were accepted.
 	JournalEntriesTotal uint64 `protobuf:"varint,123,opt,name=journal_entries_total,json=journalEntriesTotal,proto3" json:"journal_entries_total,omitempty"`
 	SignalsTotal        uint64 `protobuf:"varint,124,opt,name=signals_total,json=signalsTotal,proto3" json:"signals_total,omitempty"`
+	// Level 5. Counter: the failed calls of functions that were recorded in journals.
+	StepFailuresTotal uint64 `protobuf:"varint,140,opt,name=step_failures_total,json=stepFailuresTotal,proto3" json:"step_failures_total,omitempty"`
 	// Level 4. The highest version and the latest deletion time of the settings whose tombstones were removed. A name that
 	// has no row is accepted only at a higher version.
 	SettingsFloor       uint64 `protobuf:"varint,125,opt,name=settings_floor,json=settingsFloor,proto3" json:"settings_floor,omitempty"`
@@ -4786,6 +4806,13 @@ func (x *Meta) GetJournalEntriesTotal() uint64 {
 func (x *Meta) GetSignalsTotal() uint64 {
 	if x != nil {
 		return x.SignalsTotal
+	}
+	return 0
+}
+
+func (x *Meta) GetStepFailuresTotal() uint64 {
+	if x != nil {
+		return x.StepFailuresTotal
 	}
 	return 0
 }
@@ -7487,7 +7514,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xd6\x10\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xb6\x11\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7556,7 +7583,11 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"suspension\x123\n" +
 	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x124\n" +
 	"\x16ignores_start_deadline\x18L \x01(\bR\x14ignoresStartDeadline\x12/\n" +
-	"\x14ready_key_has_offset\x18M \x01(\bR\x11readyKeyHasOffset\"\x91\x01\n" +
+	"\x14ready_key_has_offset\x18M \x01(\bR\x11readyKeyHasOffset\x12*\n" +
+	"\x0ereceived_order\x18U \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
+	"\vfailed_step\x18V \x01(\tR\n" +
+	"failedStepB\x11\n" +
+	"\x0f_received_order\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
@@ -7643,7 +7674,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xc0\x12\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xf1\x12\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -7718,7 +7749,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x16recurring_index_cursor\x18y \x01(\fR\x14recurringIndexCursor\x12\x1c\n" +
 	"\tsuspended\x18z \x01(\x04R\tsuspended\x122\n" +
 	"\x15journal_entries_total\x18{ \x01(\x04R\x13journalEntriesTotal\x12#\n" +
-	"\rsignals_total\x18| \x01(\x04R\fsignalsTotal\x12%\n" +
+	"\rsignals_total\x18| \x01(\x04R\fsignalsTotal\x12/\n" +
+	"\x13step_failures_total\x18\x8c\x01 \x01(\x04R\x11stepFailuresTotal\x12%\n" +
 	"\x0esettings_floor\x18} \x01(\x04R\rsettingsFloor\x122\n" +
 	"\x15settings_forgotten_ms\x18~ \x01(\x03R\x13settingsForgottenMs\x120\n" +
 	"\x14ready_reorder_cursor\x18\x7f \x01(\fR\x12readyReorderCursor\"j\n" +
@@ -8289,6 +8321,7 @@ func file_carillon_storage_v1_records_proto_init() {
 	}
 	file_carillon_storage_v1_journal_proto_init()
 	file_carillon_storage_v1_split_proto_init()
+	file_carillon_storage_v1_records_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

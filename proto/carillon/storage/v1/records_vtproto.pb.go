@@ -555,6 +555,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.Parent = m.Parent.CloneVT()
 	r.IgnoresStartDeadline = m.IgnoresStartDeadline
 	r.ReadyKeyHasOffset = m.ReadyKeyHasOffset
+	r.FailedStep = m.FailedStep
 	if rhs := m.Progress; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -578,6 +579,10 @@ func (m *Execution) CloneVT() *Execution {
 			tmpContainer[k] = v.CloneVT()
 		}
 		r.Requeues = tmpContainer
+	}
+	if rhs := m.ReceivedOrder; rhs != nil {
+		tmpVal := *rhs
+		r.ReceivedOrder = &tmpVal
 	}
 	if len(m.unknownFields) > 0 {
 		r.unknownFields = make([]byte, len(m.unknownFields))
@@ -926,6 +931,7 @@ func (m *Meta) CloneVT() *Meta {
 	r.Suspended = m.Suspended
 	r.JournalEntriesTotal = m.JournalEntriesTotal
 	r.SignalsTotal = m.SignalsTotal
+	r.StepFailuresTotal = m.StepFailuresTotal
 	r.SettingsFloor = m.SettingsFloor
 	r.SettingsForgottenMs = m.SettingsForgottenMs
 	if rhs := m.SkippedBy; rhs != nil {
@@ -3284,6 +3290,22 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.FailedStep) > 0 {
+		i -= len(m.FailedStep)
+		copy(dAtA[i:], m.FailedStep)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.FailedStep)))
+		i--
+		dAtA[i] = 0x5
+		i--
+		dAtA[i] = 0xb2
+	}
+	if m.ReceivedOrder != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ReceivedOrder))
+		i--
+		dAtA[i] = 0x5
+		i--
+		dAtA[i] = 0xa8
+	}
 	if m.ReadyKeyHasOffset {
 		i--
 		if m.ReadyKeyHasOffset {
@@ -4589,6 +4611,13 @@ func (m *Meta) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.StepFailuresTotal != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StepFailuresTotal))
+		i--
+		dAtA[i] = 0x8
+		i--
+		dAtA[i] = 0xe0
 	}
 	if len(m.ReadyReorderCursor) > 0 {
 		i -= len(m.ReadyReorderCursor)
@@ -8096,6 +8125,13 @@ func (m *Execution) SizeVT() (n int) {
 	if m.ReadyKeyHasOffset {
 		n += 3
 	}
+	if m.ReceivedOrder != nil {
+		n += 2 + protohelpers.SizeOfVarint(uint64(*m.ReceivedOrder))
+	}
+	l = len(m.FailedStep)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8646,6 +8682,9 @@ func (m *Meta) SizeVT() (n int) {
 	l = len(m.ReadyReorderCursor)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.StepFailuresTotal != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.StepFailuresTotal))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -15615,6 +15654,58 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.ReadyKeyHasOffset = bool(v != 0)
+		case 85:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceivedOrder", wireType)
+			}
+			var v uint32
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ReceivedOrder = &v
+		case 86:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FailedStep", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.FailedStep = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -19244,6 +19335,25 @@ func (m *Meta) UnmarshalVT(dAtA []byte) error {
 				m.ReadyReorderCursor = []byte{}
 			}
 			iNdEx = postIndex
+		case 140:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StepFailuresTotal", wireType)
+			}
+			m.StepFailuresTotal = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.StepFailuresTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -31444,6 +31554,62 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.ReadyKeyHasOffset = bool(v != 0)
+		case 85:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceivedOrder", wireType)
+			}
+			var v uint32
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ReceivedOrder = &v
+		case 86:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FailedStep", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			var stringValue string
+			if intStringLen > 0 {
+				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
+			}
+			m.FailedStep = stringValue
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -35149,6 +35315,25 @@ func (m *Meta) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.ReadyReorderCursor = dAtA[iNdEx:postIndex]
 			iNdEx = postIndex
+		case 140:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StepFailuresTotal", wireType)
+			}
+			m.StepFailuresTotal = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.StepFailuresTotal |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

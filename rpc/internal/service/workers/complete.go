@@ -114,6 +114,10 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 			c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = after, true
 		}
 		c.cmd.WaitForUpgradeMs = v.Duration("failed.wait_for_upgrade", failed.WaitForUpgrade, 0, 0, limits.MaxRetryDelay)
+		if failed.FailedStep != "" {
+			v.JournalName("failed.failed_step", failed.FailedStep)
+			c.cmd.FailedStep = failed.FailedStep
+		}
 	case r.GetSnoozed() != nil:
 		c.snoozed(&v, r.GetSnoozed(), nowMS)
 	case r.GetReleased() != nil:
@@ -151,7 +155,7 @@ func (c *completion) snoozed(v *validate.Violations, s *carillonv1.Snoozed, nowM
 		v.Add("snoozed.awaits", "must not be given together with until or delay")
 	case len(s.Awaits) > 0:
 		v.JournalNames("snoozed.awaits", s.Awaits, limits.MaxJournalItems)
-		c.cmd.Awaits, c.cmd.AwaitsAll = s.Awaits, s.AwaitsAll
+		c.cmd.Awaits, c.cmd.AwaitsAll, c.cmd.ReceivedOrder = s.Awaits, s.AwaitsAll, s.ReceivedOrder
 	case s.AwaitsAll:
 		v.Add("snoozed.awaits_all", "needs awaits")
 	case s.Until != nil && s.Delay != nil:

@@ -2,7 +2,11 @@ package workers
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math"
+
+	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/query"
@@ -27,6 +31,9 @@ var errResponseFull = &shard.Unavailable{
 	Reason: "the response has no space left for this entry; send the item again", RetryAfter: apierror.MovedRetryAfter,
 }
 
+var errOldWorker = errors.New("the journal has a failed step or a cancellation, which needs a worker with an SDK of version 0.5.0 or " +
+	"later, or one that sets understands_failures")
+
 // journalWrite is a valid item of a RecordJournal request.
 type journalWrite struct {
 	cmd    *storagev1.JournalWrite
@@ -47,7 +54,27 @@ func (s *Service) LoadJournal(ctx context.Context, req *carillonv1.LoadJournalRe
 	if err != nil {
 		return nil, err
 	}
-	return &carillonv1.LoadJournalResponse{Entries: convert.JournalEntries(page.Entries), NextPageToken: next}, nil
+	if page.HasNewOutcomes && !req.UnderstandsFailures {
+		return nil, s.leaveToNewerWorker(ctx, req.Id, h)
+	}
+	page.Status.TimeMs = s.Clock.NowMS()
+	return &carillonv1.LoadJournalResponse{
+		Entries: convert.JournalEntries(page.Entries), NextPageToken: next, Status: convert.JournalStatus(page.Status),
+	}, nil
+}
+
+// leaveToNewerWorker ends a lease as its worker would if it knew that it is too old, and returns the error for that worker. Waiting uses
+// no attempts and has no time limit, because any other outcome could make a dead letter of an execution that is half done.
+func (s *Service) leaveToNewerWorker(ctx context.Context, executionID string, h holder) error {
+	all := []completion{{id: h.id, shard: h.shard, cmd: &storagev1.Completion{
+		ExecutionId: executionID, Fencing: h.fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED, Error: errOldWorker.Error(),
+		WaitForUpgradeMs: limits.Horizon.Milliseconds(),
+	}}}
+	s.proposeCompletions(ctx, all)
+	if _, isRefused := errors.AsType[*shard.Refused](all[0].err); all[0].err != nil && !isRefused { // if refused, the lease has ended
+		return all[0].err
+	}
+	return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("the lease has ended: %w", errOldWorker))
 }
 
 // RecordJournal implements JournalService.
@@ -68,6 +95,9 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 		if child := item.GetChild(); child != nil && err == nil {
 			w.cmd.Child, w.releaseQuota, err = s.Children.PrepareChild(ctx, h.id, child)
 		}
+		if item.GetFailure() != nil && err == nil {
+			err = s.Level.RequireLevel(ctx, fsm.StepOutcomeLevel, "failure")
+		}
 		if err != nil {
 			results[i].Error = apierror.Item(err)
 			continue
@@ -80,12 +110,15 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 
 // parseWrite translates an item, except for the definition of a child.
 func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fencing uint64, nowMS int64) *storagev1.JournalWrite {
-	w := &storagev1.JournalWrite{ExecutionId: item.GetExecutionId(), Fencing: fencing, Name: item.GetName()}
+	w := &storagev1.JournalWrite{ExecutionId: item.GetExecutionId(), Fencing: fencing, Name: item.GetName(), HadRoom: item.GetHadRoom()}
 	v.JournalName("name", w.Name)
 	switch run, sleep, wait := item.GetRun(), item.GetSleep(), item.GetWait(); {
 	case run != nil:
 		w.Kind, w.Value = storagev1.JournalKind_JOURNAL_KIND_RUN, v.Data("run.result", run.Result, run.ResultText, run.ResultJson)
 		v.Size("run.result", len(w.Value), limits.MaxResultBytes)
+		w.Policy, w.RunTimeUs = parsePolicy(v, "run.policy", run.Policy), parseRunTime(v, "run.run_time", run.RunTime)
+	case item.GetFailure() != nil:
+		parseFailure(v, w, item.GetFailure())
 	case sleep != nil:
 		w.Kind, w.UntilMs = storagev1.JournalKind_JOURNAL_KIND_SLEEP, v.Instant("sleep.until", sleep.Until, nowMS)
 		w.DelayMs, w.HasDelay = v.Duration("sleep.duration", sleep.Duration, 0, 0, limits.Horizon), sleep.Duration != nil
@@ -104,7 +137,7 @@ func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fenc
 	case item.GetChild() != nil:
 		w.Kind = storagev1.JournalKind_JOURNAL_KIND_CHILD
 	default:
-		v.Add("entry", "is required: one of run, sleep, wait, child")
+		v.Add("entry", "is required: one of run, failure, sleep, wait, child")
 	}
 	return w
 }
@@ -132,7 +165,7 @@ func (s *Service) proposeWrites(ctx context.Context, writes []journalWrite) {
 		if w.releaseQuota != nil {
 			w.releaseQuota(item, err)
 		}
-		switch size := item.Entry.SizeVT(); {
+		switch size := item.Entry.SizeVT() + item.Journal.SizeVT(); {
 		case err != nil:
 			w.result.Error = apierror.Item(err)
 		case item.Refusal != nil && item.Refusal.Field == "lease_token":
@@ -144,6 +177,7 @@ func (s *Service) proposeWrites(ctx context.Context, writes []journalWrite) {
 		default:
 			space -= size
 			w.result.Entry, w.result.Duplicate = convert.JournalEntry(item.Entry), item.Duplicate
+			w.result.Status = convert.JournalStatus(item.Journal)
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
@@ -45,6 +46,9 @@ type Service struct {
 	Level    *propose.LevelGate
 	Children ChildPreparer
 	Log      *slog.Logger
+	// Journals wakes the calls of AwaitJournal. Stopping, which may be nil, is closed when the node begins to shut down.
+	Journals *journalwatch.Watcher
+	Stopping <-chan struct{}
 }
 
 // claim tracks a claim from validation to its response.
@@ -101,6 +105,10 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		s.Poller.Release(granted[fit:])
 		granted = granted[:fit]
 	}
+	var level uint32
+	if len(granted) > 0 && s.Level.KnownToHave(ctx, fsm.StepOutcomeLevel) {
+		level = fsm.StepOutcomeLevel
+	}
 	payloads, err := query.Payloads(ctx, s.Shards, granted)
 	if err == nil {
 		err = ctx.Err() // the caller may have left during the read
@@ -117,7 +125,9 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 			continue
 		}
 		delivered = i + 1
-		res.Leases = append(res.Leases, s.LeaseOf(caller, e, *payloads[i]))
+		lease := s.LeaseOf(caller, e, *payloads[i])
+		lease.Level = level
+		res.Leases = append(res.Leases, lease)
 	}
 	res.SuggestExchange = len(granted) == poll.Max && poll.Max <= maxSuggestedClaim
 	call.From(ctx).Undelivered = func() { s.Poller.Release(granted[:delivered]) }
@@ -206,7 +216,7 @@ func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload 
 		Deadline: convert.Time(e.DeadlineMs), LeaseLength: convert.Duration(e.LeaseLengthMs), Payload: payload,
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: convert.Map(t.GetHeaders()), Priority: t.GetPriority(),
 		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(fsm.BackoffMS(e)),
-		AttemptTimeout: s.attemptTimeLeft(e), HasJournal: e.HasJournal,
+		AttemptTimeout: s.attemptTimeLeft(e), HasJournal: e.HasJournal, UncountedAttempts: e.BudgetBase, ReceivedOrder: e.ReceivedOrder,
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -229,7 +228,7 @@ func TestD6CancellingAParentStopsItsDescendantsAndLeavesNoRows(t *testing.T) {
 	r.report(running, "failed", 0)
 	r.report(children["failing"], "failed", bound.DayMS)
 	for _, item := range slices.Concat(started, []Item{{Entry: grandchild}}) {
-		if e := r.expectState(r.executionOf(item.Entry.ChildJobId), "cancelled"); e.Error != journals.OrphanReason {
+		if e := r.expectState(r.executionOf(item.Entry.ChildJobId), "cancelled"); e.Error != "its parent has ended" {
 			t.Errorf("child %s has the error %q", item.Entry.Name, e.Error)
 		}
 	}

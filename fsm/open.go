@@ -104,7 +104,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	onEnded := func(e *storagev1.Execution) { m.scheduler.ExecutionEnded(e) } // the one call to a later part
 	m.executions = &executions.Store{
 		Tx: tx, Timers: m.timers, Expiry: m.expiry, Settings: m.settings, Permits: m.permits, Events: m.events, Tasks: m.tasks,
-		Logs: logs, Sequences: members, Runs: m.runs, Journals: journal, OnEnded: onEnded,
+		Status: m.status, Logs: logs, Sequences: members, Runs: m.runs, Journals: journal, OnEnded: onEnded,
 	}
 	m.starter = &executions.Starter{
 		Tx: tx, Timers: m.timers, Settings: m.settings, Permits: m.permits, Records: records, Status: m.status, Events: m.events,

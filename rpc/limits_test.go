@@ -449,6 +449,8 @@ func limitEdges() map[string][]edge {
 				claimOf(func(r *carillonv1.ClaimRequest) { r.Lease = durationpb.New(25 * time.Hour) }))),
 		"start_deadline": spanEdges("job.start_deadline", time.Millisecond, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.StartDeadline = d }),
+		"cleanup_timeout": spanEdges("job.cleanup_timeout", time.Second, 30*24*time.Hour,
+			func(j spec, d *durationpb.Duration) { j.CleanupTimeout = d }),
 		"run_timeout": spanEdges("job.run_timeout", time.Second, limits.Year,
 			func(j spec, d *durationpb.Duration) { j.RunTimeout, j.Steps = d, fanOuts(0, 0) }),
 		"attempt_timeout": spanEdges("job.attempt_timeout", time.Second, 30*24*time.Hour,

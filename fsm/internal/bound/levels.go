@@ -128,6 +128,9 @@ const ForgetSettingsLevel = 4
 // it from that deadline.
 const KeptStartDeadlineLevel = 4
 
+// CleanupTimeoutLevel is the level from which a job can let its handler clean up after a cancellation.
+const CleanupTimeoutLevel = 5
+
 // DueOrderLevel is the level from which the ready rows of a stream sort by due time, jitter included, instead of by nominal time.
 const DueOrderLevel = 5
 

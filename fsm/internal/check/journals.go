@@ -43,7 +43,7 @@ func decodeEntry(indexKey, key, value []byte) *storagev1.JournalEntry {
 func readJournal(r rows.Reader, indexKey []byte) journal {
 	j := journal{stored: readJournalIndex(r, indexKey)}
 	index := cmp.Or(j.stored.CloneVT(), &storagev1.JournalIndex{})
-	index.Entries, index.Bytes, index.PendingChildren, index.HasCancellation = 0, 0, 0, false
+	index.Entries, index.Bytes, index.PendingChildren, index.CancelledAt = 0, 0, 0, 0
 	awaited, numbers := 0, uint32(0)
 	r.Scan(append(slices.Clip(indexKey), 0), keys.PrefixEnd(indexKey), func(key, value []byte) bool {
 		entry := decodeEntry(indexKey, key, value)

@@ -60,7 +60,8 @@ func (rl *Relatives) cancelChildren(j *journals.Journal) {
 			j.Cancelling, j.CancelFrom = true, entry.Name
 			return false
 		}
-		if rl.Tx.Charge(entry.SizeVT()); rows.IsPendingChild(entry) {
+		rl.Tx.Charge(entry.SizeVT())
+		if rows.IsPendingChild(entry) && j.Abandons(entry) {
 			if e, key := search.UnleasedOneShot(rl.Tx, parent.Tenant, entry.ChildJobId); e.GetParent() != nil {
 				rl.Tx.ChargeBytes(e.SizeVT())
 				children = append(children, child{e, key})
@@ -73,6 +74,6 @@ func (rl *Relatives) cancelChildren(j *journals.Journal) {
 	}
 	// Leases have no index by identity, so a leased child is cancelled at its worker's next report; see journals.Table.IsOrphan.
 	for _, c := range children {
-		rl.Executions.CancelUnfinished(c.key, c.e, journals.OrphanReason)
+		rl.Executions.CancelUnfinished(c.key, c.e, j.OrphanReason())
 	}
 }

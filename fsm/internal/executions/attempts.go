@@ -9,7 +9,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -67,10 +66,10 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 		return tr.heartbeatStale(h, &id)
 	}
 	mayRenew := tr.Runs.MayRenew(e) // the heartbeat that delivers a request to stop always does
-	if tr.Status.Superseded(e) || tr.Status.OutlivedJob(e) || tr.Runs.HasStopped(e) {
-		tr.Executions.Cancel(keys.Leased(h.Fencing), e, tr.Runs.StopReason(e))
-	} else if tr.Executions.Journals.IsOrphan(e) {
-		tr.Executions.Cancel(keys.Leased(h.Fencing), e, journals.OrphanReason)
+	if e.Cleanup != nil || tr.Status.Superseded(e) || tr.Status.OutlivedJob(e) || tr.Runs.HasStopped(e) {
+		tr.Executions.Cancel(keys.Leased(h.Fencing), e, tr.Runs.StopReason(e)) // this stops a cleanup only if it may not continue
+	} else if reason := tr.Executions.Journals.OrphanReason(e); reason != "" {
+		tr.Executions.Cancel(keys.Leased(h.Fencing), e, reason)
 	}
 	if h.ExtendMs != 0 {
 		e.LeaseLengthMs = h.ExtendMs
@@ -174,6 +173,8 @@ func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 	case cancelled:
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 		tr.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
+	case e.Cleanup != nil:
+		tr.retryCleanup(e, at, delay)
 	case spec.IsPoisoned(e):
 		tr.Starter.giveUp(e, at, spec.PoisonedError(e))
 	case spec.AttemptsSpent(e):

@@ -12,10 +12,22 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Cancel cancels e, whose row is at key, or asks its worker to stop. A non-empty
+// Cancel cancels e, whose row is at key, asks its worker to stop, or lets its handler clean up first. A non-empty
 // reason becomes its error. It returns the new state; an execution that has ended is
 // unchanged.
 func (s *Store) Cancel(key []byte, e *storagev1.Execution, reason string) storagev1.ExecutionState {
+	switch {
+	case e.FinishedMs != 0, s.mayContinueCleanup(e):
+	case s.canBeginCleanup(e):
+		s.beginCleanupAt(key, e, reason)
+	default:
+		return s.cancelNow(key, e, reason)
+	}
+	return e.State
+}
+
+// cancelNow is Cancel without the handler's cleanup.
+func (s *Store) cancelNow(key []byte, e *storagev1.Execution, reason string) storagev1.ExecutionState {
 	switch key[0] {
 	case keys.KindLeased:
 		if !e.CancelRequested {
@@ -72,11 +84,15 @@ func (s *Store) CancelExecution(c *storagev1.CancelExecution) result.Result {
 	if e == nil || keys.IdentityOf(e) != id {
 		return result.Result{Refusal: result.Refuse(result.Moved, "the execution changed state after it was looked up")}
 	}
-	state := s.Cancel(c.Hint, e, bound.Clip(c.Reason))
+	cancel := s.Cancel
+	if c.SkipCleanup {
+		cancel = s.cancelNow
+	}
+	state := cancel(c.Hint, e, bound.Clip(c.Reason))
 	if c.SkipCleanup && state == storagev1.ExecutionState_EXECUTION_STATE_RUNNING && s.Tx.Meta.Level >= bound.CleanupLevel {
 		s.Runs.SkipCleanup(e)
 	}
-	item := result.Item{State: state, CancelRequested: e.CancelRequested}
+	item := result.Item{State: state, CancelRequested: e.CancelRequested || e.Cleanup != nil && e.FinishedMs == 0}
 	if state != storagev1.ExecutionState_EXECUTION_STATE_CANCELLED && !item.CancelRequested {
 		item.Refusal = result.Refuse(result.FailedPrecondition, "the execution has ended")
 	}
@@ -133,7 +149,7 @@ func (s *Store) CancelIfMatched(key []byte) {
 }
 
 // FireStartDeadline expires an execution that is ready or held and has never started,
-// or a workflow run of which no step has.
+// or a workflow run of which no step has. It also ends a cleanup that is ready or held at its deadline.
 // The timers of executions that did start stay in the index until they fire, because
 // removing them would cost every execution an extra write.
 func (s *Store) FireStartDeadline(t *txn.DueTimer) {
@@ -143,6 +159,8 @@ func (s *Store) FireStartDeadline(t *txn.DueTimer) {
 		if e := rows.DecodeExecution(t.Value, value); e.FirstStartedMs == 0 {
 			s.DropReady(t.Value, false)
 			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+		} else if s.isCleanupOverdue(e) {
+			s.cancelNow(t.Value, e, "")
 		}
 		return
 	}
@@ -151,6 +169,8 @@ func (s *Store) FireStartDeadline(t *txn.DueTimer) {
 		if e := rows.DecodeNamed(held, value, &t.ID); e.FirstStartedMs == 0 || s.Runs.IsUndelivered(e) {
 			s.DropHeld(held, e)
 			s.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_EXPIRED)
+		} else if s.isCleanupOverdue(e) {
+			s.cancelNow(held, e, "")
 		}
 	}
 }

@@ -62,6 +62,8 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 	var suspension *storagev1.Suspension
 	awaits := tr.awaitsOf(c)
 	switch {
+	case e.Cleanup != nil && outcome == storagev1.Outcome_OUTCOME_SUCCEEDED && refuseResult(c) == nil:
+		outcome = storagev1.Outcome_OUTCOME_CANCELLED
 	case refuseResult(c) != nil:
 		outcome, message = storagev1.Outcome_OUTCOME_FAILED, errorResultSize
 	case upgradeDelayMS > 0:
@@ -87,6 +89,9 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 		e.Result, e.Error = c.Result, ""
 		tr.Tx.Meta.SucceededTotal++
 		tr.Monitors.RecordSuccess(e)
+		tr.Executions.PutEnded(e, at.State)
+	case storagev1.Outcome_OUTCOME_CANCELLED:
+		at.State, e.Cleanup.Finished = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED, true
 		tr.Executions.PutEnded(e, at.State)
 	case storagev1.Outcome_OUTCOME_RELEASED:
 		// Not counted: the next delivery has the same number.
@@ -196,6 +201,8 @@ func (tr *Tracker) putLate(e *storagev1.Execution, c *storagev1.Completion, dige
 func (tr *Tracker) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, delayMS int64) {
 	until := tr.Tx.Stamp + max(delayMS, 0)
 	switch {
+	case e.Cleanup != nil:
+		tr.retryCleanup(e, at, max(delayMS, 0))
 	case at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL || spec.AttemptsSpent(e):
 		tr.Starter.giveUp(e, at, at.Error)
 	case spec.TooLateToRetry(e, until):
@@ -210,7 +217,8 @@ func (tr *Tracker) retryAfter(e *storagev1.Execution, at *storagev1.Attempt, del
 // waitUntil schedules e's next attempt for UntilMS, or makes it ready now if that has
 // passed.
 func (tr *Tracker) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, untilMS int64, event storagev1.EventType) {
-	if untilMS <= tr.Tx.Stamp || tr.Status.MustEnd(e) {
+	untilMS = tr.limitWait(e, at, untilMS)
+	if untilMS <= tr.Tx.Stamp || tr.mustNotWait(e) {
 		tr.Readmit(e, at, nil)
 		return
 	}
@@ -218,12 +226,21 @@ func (tr *Tracker) waitUntil(e *storagev1.Execution, at *storagev1.Attempt, unti
 	tr.Executions.PutRetrying(e, untilMS, event)
 }
 
+// mustNotWait reports whether e has to be admitted now, in order to be cancelled or to begin its cleanup.
+func (tr *Tracker) mustNotWait(e *storagev1.Execution) bool {
+	if e.Cleanup != nil {
+		return !tr.Executions.mayContinueCleanup(e)
+	}
+	return tr.Status.MustEnd(e)
+}
+
 // Readmit makes e ready for another attempt now, unless it must be cancelled.
 func (tr *Tracker) Readmit(e *storagev1.Execution, at *storagev1.Attempt, d *Matcher) {
 	at.State = storagev1.ExecutionState_EXECUTION_STATE_READY
-	if tr.Status.MustEnd(e) {
+	tr.Starter.beginCleanupIfCancelled(e)
+	if tr.mustNotWait(e) {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
-	} else if tr.Starter.isTooLate(e) && !tr.Status.MustHold(e) {
+	} else if e.Cleanup == nil && tr.Starter.isTooLate(e) && !tr.Status.MustHold(e) {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	}
 	tr.Starter.Admit(e, d)

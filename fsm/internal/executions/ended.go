@@ -79,6 +79,9 @@ func (s *Store) ReleasePosition(id keys.Identity) {
 func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState) {
 	e.State = state
 	e.FinishedMs = s.Tx.Meta.ClockMs
+	if e.Cleanup != nil {
+		e.Error = cleanupError(e)
+	}
 	s.Journals.ReportToParent(e)
 	if !rows.IsStep(e) {
 		s.WriteEnded(e, s.HistoryBucket(e))

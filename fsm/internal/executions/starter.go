@@ -6,7 +6,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -82,6 +81,10 @@ func (s *Starter) waitForOthers(e *storagev1.Execution) bool {
 // expired (past its start deadline) or dead (too late to retry). The caller has dropped e's old row.
 // An execution that may start has the retry policy of that attempt.
 func (s *Starter) mayStart(e *storagev1.Execution) bool {
+	s.beginCleanupIfCancelled(e)
+	if e.Cleanup != nil {
+		return s.mayStartCleanup(e)
+	}
 	switch stop := s.Status.StopOf(e); {
 	case s.Executions.CancelByTask(e):
 		return false
@@ -92,7 +95,7 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case s.Executions.Journals.IsOrphan(e):
-		e.Error = journals.OrphanReason
+		e.Error = s.Executions.Journals.OrphanReason(e)
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case s.Status.Successor(e) != "":
@@ -100,8 +103,7 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		s.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 		return false
 	case stop == storagev1.JobState_JOB_STATE_PAUSED || s.Status.PausedByRule(e):
-		s.Executions.armStartDeadline(e)
-		s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.EventType_EVENT_TYPE_HELD)
+		s.hold(e)
 		return false
 	}
 	if s.Status.Superseded(e) {
@@ -118,6 +120,12 @@ func (s *Starter) mayStart(e *storagev1.Execution) bool {
 		return false
 	}
 	return true
+}
+
+// hold sets e aside until a pause ends.
+func (s *Starter) hold(e *storagev1.Execution) {
+	s.Executions.armStartDeadline(e)
+	s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.EventType_EVENT_TYPE_HELD)
 }
 
 // expireLateRun reports whether e is a step of a run that has missed its start deadline. If so, it cancels e and expires the run.

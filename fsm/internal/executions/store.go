@@ -17,6 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
+	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
 	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
@@ -38,6 +39,7 @@ type Store struct {
 	Expiry    *txn.Expiry
 	Settings  *settings.Cache
 	Permits   *permits.Limiter
+	Status    *jobstore.Status
 	Events    *events.Log
 	Tasks     *tasks.Registry
 	Logs      *Logs
@@ -156,6 +158,11 @@ func (s *Store) DropHeld(key []byte, e *storagev1.Execution) {
 
 // PutRetrying lets e wait until an instant; event is RETRYING or SNOOZED.
 func (s *Store) PutRetrying(e *storagev1.Execution, atMS int64, event storagev1.EventType) {
+	s.writeRetrying(e, atMS)
+	s.Events.Emit(event, e)
+}
+
+func (s *Store) writeRetrying(e *storagev1.Execution, atMS int64) {
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_RETRYING
 	e.ReadyMs = atMS
 	id := keys.IdentityOf(e)
@@ -165,7 +172,6 @@ func (s *Store) PutRetrying(e *storagev1.Execution, atMS int64, event storagev1.
 	if e.Suspension != nil {
 		s.Tx.Meta.Suspended++
 	}
-	s.Events.Emit(event, e)
 }
 
 // DropRetrying removes the timer at key, which holds e, and ends e's suspension if it has one.
@@ -206,11 +212,18 @@ func (s *Store) HistoryBucket(e *storagev1.Execution) uint32 {
 	return keys.HistoryBucket(s.Tx.Meta, retentionMS)
 }
 
+// armStartDeadline limits how long e stays ready or held, if it has a start deadline or is cleaning up.
 func (s *Store) armStartDeadline(e *storagev1.Execution) {
-	if at, ok := rows.StartDeadline(e); ok {
-		id := keys.IdentityOf(e)
-		s.Timers.Put(at, keys.ExecutionTimer(at, keys.TimerStartDeadline, &id), s.assignReadyKey(e), keys.TimerStartDeadline, "")
+	if e.Cleanup != nil {
+		s.armDeadline(e, e.Cleanup.DeadlineMs, s.assignReadyKey(e))
+	} else if at, ok := rows.StartDeadline(e); ok {
+		s.armDeadline(e, at, s.assignReadyKey(e))
 	}
+}
+
+func (s *Store) armDeadline(e *storagev1.Execution, atMS int64, readyKey []byte) {
+	id := keys.IdentityOf(e)
+	s.Timers.Put(atMS, keys.ExecutionTimer(atMS, keys.TimerStartDeadline, &id), readyKey, keys.TimerStartDeadline, "")
 }
 
 // Report adds an activity of e to the entry's effects.

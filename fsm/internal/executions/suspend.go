@@ -33,12 +33,13 @@ func (tr *Tracker) noteSteps(e *storagev1.Execution, c *storagev1.Completion, ou
 // next attempt count towards the retry policy. The caller has dropped the lease.
 func (tr *Tracker) suspend(e *storagev1.Execution, at *storagev1.Attempt, s *storagev1.Suspension) {
 	e.BudgetBase, e.BudgetStartedMs, e.Error = e.Attempt, 0, ""
-	if s == nil || tr.Status.MustEnd(e) {
+	untilMS := tr.limitWait(e, at, cmp.Or(s.GetDeadlineMs(), tr.Tx.Stamp+maxSuspensionMS))
+	if s == nil || untilMS <= tr.Tx.Stamp || tr.mustNotWait(e) {
 		tr.Readmit(e, at, nil)
 		return
 	}
 	e.Suspension, at.State = s, storagev1.ExecutionState_EXECUTION_STATE_RETRYING
-	tr.Executions.PutRetrying(e, cmp.Or(s.DeadlineMs, tr.Tx.Stamp+maxSuspensionMS), storagev1.EventType_EVENT_TYPE_SNOOZED)
+	tr.Executions.PutRetrying(e, untilMS, storagev1.EventType_EVENT_TYPE_SNOOZED)
 }
 
 // Resume admits a retrying execution before its time. key is that of its timer.

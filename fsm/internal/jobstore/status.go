@@ -3,6 +3,7 @@
 package jobstore
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -186,6 +187,11 @@ func (st *Status) Successor(e *storagev1.Execution) string {
 func (st *Status) MustEnd(e *storagev1.Execution) bool {
 	return st.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED || st.Superseded(e) || st.Successor(e) != "" || st.Runs.HasStopped(e) ||
 		st.Journals.IsOrphan(e)
+}
+
+// EndReason returns the reason for cancelling e if its run has timed out or its parent has stopped, and otherwise "".
+func (st *Status) EndReason(e *storagev1.Execution) string {
+	return cmp.Or(st.Runs.StopReason(e), st.Journals.OrphanReason(e))
 }
 
 // openJob is the job that the current command is modifying. Changes caused by its

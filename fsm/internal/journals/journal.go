@@ -53,7 +53,7 @@ func (j *Journal) Add(entry *storagev1.JournalEntry) {
 	j.tx.Put(keys.OfJournalEntry(j.Key, entry), entry)
 	switch entry.Kind {
 	case storagev1.JournalKind_JOURNAL_KIND_CANCELLATION:
-		j.HasCancellation = true
+		j.CancelledAt = entry.Position
 		notify(j.tx, j.Key)
 	case storagev1.JournalKind_JOURNAL_KIND_SIGNAL:
 		notify(j.tx, j.Key)
@@ -105,7 +105,7 @@ func (j *Journal) remove(entry *storagev1.JournalEntry) {
 		j.PendingChildren--
 	}
 	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION {
-		j.HasCancellation = false
+		j.CancelledAt = 0
 	}
 	j.tx.Delete(keys.OfJournalEntry(j.Key, entry))
 }

@@ -34,7 +34,7 @@ func (t *Table) Discard(e *storagev1.Execution) {
 	}
 }
 
-// DeferCancel leaves the remaining children of a stopped journal to housekeeping. None of them can start meanwhile.
+// DeferCancel leaves the remaining children that a journal abandons to housekeeping. None of them can start meanwhile.
 func (t *Table) DeferCancel(key []byte) {
 	t.Expiry.Put(t.Tx.Stamp, keys.ExpireJournal, keys.JournalRef(key))
 }

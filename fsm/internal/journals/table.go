@@ -16,9 +16,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// OrphanReason is the error of a child that is cancelled because its parent has ended. It is stored, so it must not change.
-const OrphanReason = "its parent has ended"
-
 // Table reads and writes journals. Its methods do nothing for an execution that has neither a journal nor a parent.
 type Table struct {
 	Tx     *txn.Tx
@@ -112,20 +109,26 @@ func (t *Table) Stop(e *storagev1.Execution) {
 }
 
 func (t *Table) stop(j *Journal) {
-	if !j.Stopped && j.PendingChildren > 0 {
-		j.Cancelling, t.requests.Cancel = true, append(t.requests.Cancel, j.Key)
+	if !j.Stopped {
+		t.cancelChildren(j)
 	}
 	j.Stopped, j.Awaited, j.AwaitsAll = true, nil, false
 }
 
-// IsOrphan reports whether e is a child that must be cancelled because its parent has ended.
-func (t *Table) IsOrphan(e *storagev1.Execution) bool {
+// IsOrphan reports whether e is a child that must be cancelled because its parent has ended or was cancelled.
+func (t *Table) IsOrphan(e *storagev1.Execution) bool { return t.OrphanReason(e) != "" }
+
+// OrphanReason returns the reason for cancelling e if it is an orphan, and otherwise "".
+func (t *Table) OrphanReason(e *storagev1.Execution) string {
 	if e.Parent == nil || e.Parent.Reported {
-		return false
+		return ""
 	}
 	_, key := rows.ParentJournal(e.Parent)
 	j := t.At(key)
-	return j == nil || j.Stopped
+	if j == nil || j.Stopped || j.CancelledAt != 0 && j.Abandons(j.Entry(e.Parent.Name)) {
+		return j.OrphanReason()
+	}
+	return ""
 }
 
 // ReportToParent stores the outcome of a child, which has reached a final state. The caller writes e afterwards.

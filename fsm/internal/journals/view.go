@@ -59,7 +59,7 @@ func (v View) Status(nowMS int64) *storagev1.JournalStatus {
 		FreeBytes:   uint32(bound.MaxJournalBytes - min(v.Bytes, bound.MaxJournalBytes)),
 		TimeMs:      nowMS,
 	}
-	if v.HasCancellation {
+	if v.CancelledAt != 0 {
 		s.Cancellation = v.Entry("").CloneVT()
 	}
 	return s

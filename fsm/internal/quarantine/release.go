@@ -2,6 +2,7 @@ package quarantine
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -9,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
-	"github.com/carillon-scheduler/carillon/fsm/internal/journals"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -300,7 +300,7 @@ func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 // endState returns the state in which e ends, unless a task cancels it.
 func (r *releaseStep) endState(e *storagev1.Execution) storagev1.ExecutionState {
 	switch {
-	case r.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED, r.Executions.Journals.IsOrphan(e):
+	case r.Status.StopOf(e) == storagev1.JobState_JOB_STATE_DELETED, r.Executions.Journals.IsOrphan(e), e.Cleanup != nil:
 		return storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 	case r.q.Mode == storagev1.ReleaseMode_RELEASE_MODE_SKIP:
 		return storagev1.ExecutionState_EXECUTION_STATE_SKIPPED
@@ -317,9 +317,7 @@ func (r *releaseStep) end(e *storagev1.Execution) {
 	}
 	state := r.endState(e)
 	if state == storagev1.ExecutionState_EXECUTION_STATE_CANCELLED {
-		if r.Executions.Journals.IsOrphan(e) {
-			e.Error = journals.OrphanReason
-		}
+		e.Error = cmp.Or(r.Executions.Journals.OrphanReason(e), e.Error)
 		r.Executions.PutEnded(e, state)
 		return
 	}

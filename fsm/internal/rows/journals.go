@@ -48,7 +48,7 @@ func CountEntry(index *storagev1.JournalIndex, entry *storagev1.JournalEntry) {
 		index.PendingChildren++
 	}
 	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION {
-		index.HasCancellation = true
+		index.CancelledAt = entry.Position
 	}
 }
 

@@ -38,17 +38,49 @@ func (t *Table) Stop(e *storagev1.Execution) {
 	}
 	if !isRunning {
 		t.stopCleanup(run)
+		t.stopHandlerCleanup(run, e)
 		t.setDeadline(run, 0)
 	}
 }
 
-// SkipCleanup has the cleanup steps of the stopped run e cancelled too. Repeating it changes nothing.
+// SkipCleanup has the cleanup steps of the stopped run e cancelled too, and the handlers that are cleaning up. Repeating it changes
+// nothing.
 func (t *Table) SkipCleanup(e *storagev1.Execution) {
-	if run := t.own(e); run != nil && (run.CleaningUp || run.RenewUntilMs == 0) {
+	run := t.own(e)
+	if run == nil {
+		return
+	}
+	if run.CleaningUp || run.RenewUntilMs == 0 {
 		run.RenewUntilMs = t.Tx.Stamp + stopGraceMS
 		t.MarkChanged(run)
 		t.stopCleanup(run)
 	}
+	t.stopHandlerCleanup(run, e)
+}
+
+// stopHandlerCleanup has the live items of the run e cancelled again, this time without their cleanup timeout.
+func (t *Table) stopHandlerCleanup(run *Run, e *storagev1.Execution) {
+	if e.Template.GetCleanupTimeoutMs() == 0 || run.SkipsCleanup || !rows.HasLiveItems(run.Run) {
+		return
+	}
+	run.SkipsCleanup = true
+	for _, p := range run.Steps {
+		p.CancelFrom = 0
+	}
+	t.Wake(run)
+}
+
+// SkipsCleanup reports whether e is a step whose handler may not clean up, because its run forbids that or no longer waits for it.
+func (t *Table) SkipsCleanup(e *storagev1.Execution) bool {
+	if !rows.IsStep(e) {
+		return false
+	}
+	run := t.ofStep(e)
+	if run == nil || run.SkipsCleanup {
+		return true
+	}
+	p, _ := rows.ProgressOf(run, new(keys.IdentityOf(e)))
+	return p == nil
 }
 
 // AbandonCleanup ends the cleanup of the stopped run e, whose job has been deleted.

@@ -149,7 +149,7 @@ func resume(run *storagev1.Run, definition *storagev1.Template) {
 			p.RetryFrom, p.RetryTo = 0, rows.StartedItems(p)
 		}
 	}
-	run.Stopped, run.Delivered = false, true // no start deadline applies to a requeue
+	run.Stopped, run.SkipsCleanup, run.Delivered = false, false, true // no start deadline applies to a requeue
 }
 
 // NoteDelivered records that the step e has been leased.

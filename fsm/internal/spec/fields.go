@@ -60,6 +60,7 @@ var templateFields = []templateField{
 	scalarField("retention", 1, func(t *storagev1.Template) *int64 { return &t.RetentionMs }),
 	fieldOf("steps", bound.WorkflowLevel, sameSteps, func(t *storagev1.Template) *[]*storagev1.Step { return &t.Steps }),
 	scalarField("run_timeout", bound.CleanupLevel, func(t *storagev1.Template) *int64 { return &t.RunTimeoutMs }),
+	scalarField("cleanup_timeout", bound.CleanupTimeoutLevel, func(t *storagev1.Template) *int64 { return &t.CleanupTimeoutMs }),
 }
 
 func validTemplate(t *storagev1.Template) *result.Refusal {
@@ -82,6 +83,8 @@ func validTemplate(t *storagev1.Template) *result.Refusal {
 		return result.Invalid("attempt_timeout", "out of range")
 	case !bound.IsDuration(t.RunTimeoutMs):
 		return result.Invalid("run_timeout", "out of range")
+	case !bound.IsDuration(t.CleanupTimeoutMs):
+		return result.Invalid("cleanup_timeout", "out of range")
 	case !bound.IsDuration(t.RetentionMs):
 		return result.Invalid("retention", "out of range")
 	}

@@ -119,8 +119,11 @@ func IsCleanup(s *storagev1.Step) bool {
 	return s.GetWhen() == storagev1.StepCondition_STEP_CONDITION_CLEANUP
 }
 
-// ValidRunAtLevel refuses a template, which may be nil, whose run timeout or cleanup steps need a later level.
+// ValidRunAtLevel refuses a template, which may be nil, whose run timeout, cleanup steps or cleanup timeout need a later level.
 func ValidRunAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
+	if level < bound.CleanupTimeoutLevel && t.GetCleanupTimeoutMs() != 0 {
+		return result.Refuse(result.FailedPrecondition, "a cleanup timeout needs state machine level %d", bound.CleanupTimeoutLevel)
+	}
 	if level < bound.CleanupLevel && (t.GetRunTimeoutMs() != 0 || slices.ContainsFunc(t.GetSteps(), IsCleanup)) {
 		return result.Refuse(result.FailedPrecondition, "run timeouts and cleanup steps need state machine level %d", bound.CleanupLevel)
 	}
@@ -160,8 +163,8 @@ func StepTemplate(run *storagev1.Template, s *storagev1.Step) *storagev1.Templat
 	t := &storagev1.Template{
 		Queue: cmp.Or(s.Queue, run.Queue), Priority: stepPriority(run, s), FairnessKey: run.FairnessKey, ContentType: s.ContentType,
 		Retry: cmp.Or(s.Retry, run.Retry), LeaseMs: cmp.Or(s.LeaseMs, run.LeaseMs), RetentionMs: run.RetentionMs,
-		AttemptTimeoutMs: cmp.Or(s.AttemptTimeoutMs, run.AttemptTimeoutMs),
-		Headers:          append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
+		AttemptTimeoutMs: cmp.Or(s.AttemptTimeoutMs, run.AttemptTimeoutMs), CleanupTimeoutMs: run.CleanupTimeoutMs,
+		Headers: append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
 	}
 	for _, header := range s.Headers {
 		SetHeader(t, header.GetKey(), header.GetValue())

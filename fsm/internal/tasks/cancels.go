@@ -40,11 +40,12 @@ func (reg *Registry) CountCancellations(tenant string) (n int) {
 }
 
 // Matches reports whether t cancels an unfinished execution. One whose worker has
-// already been asked to stop does not match, so that it is counted only once. Nor does a
+// already been asked to stop or to clean up does not match, so that it is counted only once. Nor does a
 // cleanup step, which is meant to outlast the cancellation of its run.
 func (reg *Registry) Matches(t *storagev1.Task, e *storagev1.Execution) bool {
 	f := t.Filter
-	if !filters.CoversExecution(t, e) || e.CancelRequested || e.CleansUp || f.Queue != "" && f.Queue != e.Template.GetQueue() {
+	if !filters.CoversExecution(t, e) || e.CancelRequested || e.Cleanup != nil || e.CleansUp ||
+		f.Queue != "" && f.Queue != e.Template.GetQueue() {
 		return false
 	}
 	if len(f.Labels) == 0 {

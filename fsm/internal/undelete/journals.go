@@ -41,7 +41,8 @@ func hasWholeJournal(x *storagev1.SavedExecution) bool {
 func hasValidEntries(x *storagev1.SavedExecution) bool {
 	var last []byte
 	for _, entry := range x.JournalEntries {
-		if !bound.IsJournalName(entry.GetName()) || bytes.Compare(last, keys.OfJournalEntry(nil, entry)) >= 0 {
+		isCancellation := entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION && entry.Name == ""
+		if !isCancellation && !bound.IsJournalName(entry.GetName()) || bytes.Compare(last, keys.OfJournalEntry(nil, entry)) >= 0 {
 			return false
 		}
 		last = keys.OfJournalEntry(nil, entry)

@@ -185,8 +185,8 @@ func (p *plan) actionWithRow(live *storagev1.Execution, x *storagev1.SavedExecut
 	u, t, saved := p.job.Undeletion, live.Template, x.Execution
 	// A bulk delete cancels the job that is next in a sequence before it deletes that job.
 	isEarlier := live.FinishedMs < u.DeletedMs
-	if live.State != cancelled || hasEnded(saved) || saved.CancelRequested || live.ReplacedBy != "" || live.FinishedMs > u.RestoredMs ||
-		isEarlier && (t.Sequence == nil || live.Error != "") {
+	if live.State != cancelled || hasEnded(saved) || saved.CancelRequested || live.Cleanup != nil || live.ReplacedBy != "" ||
+		live.FinishedMs > u.RestoredMs || isEarlier && (t.Sequence == nil || live.Error != "") {
 		return keep
 	}
 	if old := saved.Template; t.BlobVersion != 0 { // the deletion has removed the payload

@@ -14,6 +14,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// errorCleanedUp is the error of a requeued item that had begun to clean up. It is stored, so changing it needs a new level.
+const errorCleanedUp = "its handler was told to clean up, so it cannot continue; repeat the step with repeat_steps (--repeat-step)"
+
 // step is one step during a pass.
 type step struct {
 	*pass
@@ -161,7 +164,11 @@ func (s step) retryItems() {
 		if s.Tx.Meta.Level >= bound.RedefineLevel {
 			s.redefineItem(e)
 		}
-		s.Executions.Journals.Revive(e)
+		if e.Cleanup != nil { // continuing after its recorded steps would build on effects that it has undone
+			e.Cleanup = &storagev1.Cleanup{Reason: errorCleanedUp, Finished: true}
+		} else {
+			s.Executions.Journals.Revive(e)
+		}
 		s.Events.Emit(storagev1.EventType_EVENT_TYPE_REQUEUED, e)
 		s.admit(keys.ParseStep(e.Discriminator).Item, e)
 	}

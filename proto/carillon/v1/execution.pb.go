@@ -635,8 +635,10 @@ type Execution struct {
 	Worker string `protobuf:"bytes,18,opt,name=worker,proto3" json:"worker,omitempty"`
 	// When the lease expires. Set while LEASED.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// Whether cancellation was requested. The worker is notified at its next heartbeat.
+	// Whether cancellation was requested. The worker is notified at its next heartbeat, unless cleanup_deadline is set.
 	CancelRequested bool `protobuf:"varint,20,opt,name=cancel_requested,json=cancelRequested,proto3" json:"cancel_requested,omitempty"`
+	// Set while the handler of a cancelled execution may clean up: when it is stopped at the latest. See JobSpec.cleanup_timeout.
+	CleanupDeadline *timestamppb.Timestamp `protobuf:"bytes,70,opt,name=cleanup_deadline,json=cleanupDeadline,proto3" json:"cleanup_deadline,omitempty"`
 	// The version of the job when the execution was created, or when a requeue adopted its definition.
 	JobVersion uint64 `protobuf:"varint,21,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	// The job's incarnation; see Job.incarnation.
@@ -878,6 +880,13 @@ func (x *Execution) GetCancelRequested() bool {
 		return x.CancelRequested
 	}
 	return false
+}
+
+func (x *Execution) GetCleanupDeadline() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CleanupDeadline
+	}
+	return nil
 }
 
 func (x *Execution) GetJobVersion() uint64 {
@@ -1847,7 +1856,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\x83\x10\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xca\x10\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1871,7 +1880,8 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bpriority\x18\x11 \x01(\rR\bpriority\x12\x16\n" +
 	"\x06worker\x18\x12 \x01(\tR\x06worker\x126\n" +
 	"\bdeadline\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12)\n" +
-	"\x10cancel_requested\x18\x14 \x01(\bR\x0fcancelRequested\x12\x1f\n" +
+	"\x10cancel_requested\x18\x14 \x01(\bR\x0fcancelRequested\x12E\n" +
+	"\x10cleanup_deadline\x18F \x01(\v2\x1a.google.protobuf.TimestampR\x0fcleanupDeadline\x12\x1f\n" +
 	"\vjob_version\x18\x15 \x01(\x04R\n" +
 	"jobVersion\x12 \n" +
 	"\vincarnation\x18\x16 \x01(\x04R\vincarnation\x12!\n" +
@@ -2092,28 +2102,29 @@ var file_carillon_v1_execution_proto_depIdxs = []int32{
 	17, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
 	16, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
 	16, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
-	2,  // 13: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
-	12, // 14: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
-	16, // 15: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
-	10, // 16: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
-	9,  // 17: carillon.v1.Execution.suspension:type_name -> carillon.v1.Suspension
-	16, // 18: carillon.v1.Suspension.deadline:type_name -> google.protobuf.Timestamp
-	16, // 19: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
-	4,  // 20: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
-	5,  // 21: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
-	16, // 22: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
-	16, // 23: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
-	16, // 24: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
-	16, // 25: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
-	3,  // 26: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
-	16, // 27: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
-	16, // 28: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
-	16, // 29: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	16, // 13: carillon.v1.Execution.cleanup_deadline:type_name -> google.protobuf.Timestamp
+	2,  // 14: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
+	12, // 15: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
+	16, // 16: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
+	10, // 17: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
+	9,  // 18: carillon.v1.Execution.suspension:type_name -> carillon.v1.Suspension
+	16, // 19: carillon.v1.Suspension.deadline:type_name -> google.protobuf.Timestamp
+	16, // 20: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
+	4,  // 21: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
+	5,  // 22: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
+	16, // 23: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
+	16, // 24: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
+	16, // 25: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
+	16, // 26: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
+	3,  // 27: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
+	16, // 28: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
+	16, // 29: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
+	16, // 30: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_proto_init() }

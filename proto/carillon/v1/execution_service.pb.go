@@ -887,7 +887,8 @@ type CancelExecutionRequest struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// A human-readable reason, which becomes the execution's error. At most 1,024 bytes.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// For a workflow run: also cancel its cleanup steps, whether or not they have started. The run may already be stopping.
+	// Give the handler no time to clean up (see JobSpec.cleanup_timeout), and also cancel the cleanup steps of a workflow run. The cleanup
+	// may already have started.
 	SkipCleanup   bool `protobuf:"varint,3,opt,name=skip_cleanup,json=skipCleanup,proto3" json:"skip_cleanup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

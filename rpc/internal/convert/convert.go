@@ -140,6 +140,9 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		HasJournal: e.HasJournal, ParentId: e.Parent.GetExecutionId(), ChildName: e.Parent.GetName(),
 	}
 	addWorkflow(out, e)
+	if e.Cleanup != nil && e.FinishedMs == 0 && !e.CancelRequested {
+		out.CancelRequested, out.CleanupDeadline = true, Time(e.Cleanup.DeadlineMs)
+	}
 	for _, a := range e.Attempts {
 		out.Attempts = append(out.Attempts, attemptOf(e, a))
 	}

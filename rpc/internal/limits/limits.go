@@ -125,6 +125,8 @@ const (
 	MaxAttemptTimeout = 30 * 24 * time.Hour
 	MinRunTimeout     = time.Second
 	MaxRunTimeout     = Year
+	MinCleanupTimeout = time.Second
+	MaxCleanupTimeout = 30 * 24 * time.Hour
 	MinRetryElapsed   = time.Second
 	MaxRetryElapsed   = Year
 	MinDebounceWait   = time.Second

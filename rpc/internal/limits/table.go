@@ -110,6 +110,7 @@ var Table = []Section{
 		{"step_input", "what `for_each` and `payload_from` read", "100,000 items per run; 256 KiB per payload", "", "the step fails"},
 	}},
 	{"Durable steps", []Limit{
+		{"cleanup_timeout", "`cleanup_timeout`", "1 s to 30 days", "no cleanup", ""},
 		{"journal", "an execution's [durable steps](../guides/durable-steps.md) and signals", "2,000 entries and 8 MiB; a name has 128 bytes and a value 256 KiB; children nest 8 deep", "", "`invalid_argument`, which the SDKs turn into a dead letter; a signal to a full journal: `failed_precondition`"},
 		{"journal_names", "RecordJournal's `items`, `snoozed.awaits`, a `wait`, `forget`", "1,000 items or awaited entries; 100 signals and children in a wait, and 1,000 in concurrent waits; 100 names to forget", "", "`invalid_argument`; concurrent waits: a dead letter"},
 		{"explained_journals", "the journals that ExplainJob reads", "5 journals, and the current state of 10 failed children in each", "", "the advice is less specific; use `carillon executions journal`"},

@@ -1865,7 +1865,7 @@ type UpdateJob struct {
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// schedule, catch_up, catch_up_window, catch_up_per_minute, overlap, pause_after_failures, labels, queue, priority, fairness_key, payload (with content_type and
 	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause. Level 2 adds
-	// attempt_timeout and strict_overlap, level 3 adds steps, and level 4 adds run_timeout.
+	// attempt_timeout and strict_overlap, level 3 adds steps, level 4 adds run_timeout, and level 5 adds cleanup_timeout.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CatchUp            CatchUp     `protobuf:"varint,8,opt,name=catch_up,json=catchUp,proto3,enum=carillon.storage.v1.CatchUp" json:"catch_up,omitempty"`
@@ -3287,7 +3287,7 @@ type CancelExecution struct {
 	// The execution's row key, as read before proposing.
 	Hint   []byte `protobuf:"bytes,2,opt,name=hint,proto3" json:"hint,omitempty"`
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Level 4. The cleanup steps of a workflow run are cancelled too.
+	// Level 4. The cleanup steps of a workflow run are cancelled too. From level 5, a handler gets no time to clean up either.
 	SkipCleanup   bool `protobuf:"varint,4,opt,name=skip_cleanup,json=skipCleanup,proto3" json:"skip_cleanup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

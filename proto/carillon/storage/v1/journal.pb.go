@@ -165,15 +165,15 @@ type JournalIndex struct {
 	AwaitsAll bool     `protobuf:"varint,7,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
 	// Set if the execution has ended and is not a dead letter, so that its children must stop.
 	Stopped bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// Set while the children of a stopped journal are being cancelled, which continues at the entry with the name cancel_from.
+	// Set while children are being cancelled, which continues at the entry with the name cancel_from.
 	Cancelling bool   `protobuf:"varint,9,opt,name=cancelling,proto3" json:"cancelling,omitempty"`
 	CancelFrom string `protobuf:"bytes,10,opt,name=cancel_from,json=cancelFrom,proto3" json:"cancel_from,omitempty"`
 	// When the journal is removed. 0 while the execution is unfinished, a dead letter or a step of a stored run.
 	ExpiresMs int64 `protobuf:"varint,11,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// Level 5. Set if the journal has an entry of the kind CANCELLATION.
-	HasCancellation bool `protobuf:"varint,12,opt,name=has_cancellation,json=hasCancellation,proto3" json:"has_cancellation,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Level 5. The position of the entry of the kind CANCELLATION, or 0. The children that precede it must stop.
+	CancelledAt   uint32 `protobuf:"varint,12,opt,name=cancelled_at,json=cancelledAt,proto3" json:"cancelled_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JournalIndex) Reset() {
@@ -283,11 +283,11 @@ func (x *JournalIndex) GetExpiresMs() int64 {
 	return 0
 }
 
-func (x *JournalIndex) GetHasCancellation() bool {
+func (x *JournalIndex) GetCancelledAt() uint32 {
 	if x != nil {
-		return x.HasCancellation
+		return x.CancelledAt
 	}
-	return false
+	return 0
 }
 
 // JournalStatus describes a journal in a result. It is not stored. carillon.v1.JournalStatus describes the fields.
@@ -740,6 +740,78 @@ func (x *Suspension) GetAll() bool {
 	return false
 }
 
+// Cleanup is the state of an execution whose handler cleans up after a cancellation. It needs level 5.
+type Cleanup struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	DeadlineMs int64                  `protobuf:"varint,1,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	// The reason for the cancellation, which becomes the execution's error when it ends.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The lease during which it began, or 0.
+	Fencing uint64 `protobuf:"varint,3,opt,name=fencing,proto3" json:"fencing,omitempty"`
+	// Set if the handler has come to its end, as opposed to being stopped.
+	Finished      bool `protobuf:"varint,4,opt,name=finished,proto3" json:"finished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cleanup) Reset() {
+	*x = Cleanup{}
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cleanup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cleanup) ProtoMessage() {}
+
+func (x *Cleanup) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cleanup.ProtoReflect.Descriptor instead.
+func (*Cleanup) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Cleanup) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *Cleanup) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Cleanup) GetFencing() uint64 {
+	if x != nil {
+		return x.Fencing
+	}
+	return 0
+}
+
+func (x *Cleanup) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
+}
+
 // Parent links a child to the journal entry that started it.
 type Parent struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -757,7 +829,7 @@ type Parent struct {
 
 func (x *Parent) Reset() {
 	*x = Parent{}
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[5]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +841,7 @@ func (x *Parent) String() string {
 func (*Parent) ProtoMessage() {}
 
 func (x *Parent) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_storage_v1_journal_proto_msgTypes[5]
+	mi := &file_carillon_storage_v1_journal_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +854,7 @@ func (x *Parent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Parent.ProtoReflect.Descriptor instead.
 func (*Parent) Descriptor() ([]byte, []int) {
-	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{5}
+	return file_carillon_storage_v1_journal_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Parent) GetExecutionId() string {
@@ -824,7 +896,7 @@ var File_carillon_storage_v1_journal_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\x8c\x03\n" +
+	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\x84\x03\n" +
 	"\fJournalIndex\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
@@ -844,8 +916,8 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	" \x01(\tR\n" +
 	"cancelFrom\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\v \x01(\x03R\texpiresMs\x12)\n" +
-	"\x10has_cancellation\x18\f \x01(\bR\x0fhasCancellation\"\xd0\x01\n" +
+	"expires_ms\x18\v \x01(\x03R\texpiresMs\x12!\n" +
+	"\fcancelled_at\x18\f \x01(\rR\vcancelledAt\"\xd0\x01\n" +
 	"\rJournalStatus\x12\x1d\n" +
 	"\n" +
 	"last_order\x18\x01 \x01(\rR\tlastOrder\x12!\n" +
@@ -898,7 +970,13 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\asignals\x18\x03 \x03(\tR\asignals\x12!\n" +
 	"\fmore_signals\x18\x04 \x01(\bR\vmoreSignals\x12\x1a\n" +
 	"\bchildren\x18\x05 \x01(\rR\bchildren\x12\x10\n" +
-	"\x03all\x18\x06 \x01(\bR\x03all\"\x8c\x01\n" +
+	"\x03all\x18\x06 \x01(\bR\x03all\"x\n" +
+	"\aCleanup\x12\x1f\n" +
+	"\vdeadline_ms\x18\x01 \x01(\x03R\n" +
+	"deadlineMs\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\afencing\x18\x03 \x01(\x04R\afencing\x12\x1a\n" +
+	"\bfinished\x18\x04 \x01(\bR\bfinished\"\x8c\x01\n" +
 	"\x06Parent\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x19\n" +
 	"\bone_shot\x18\x02 \x01(\bR\aoneShot\x12\x12\n" +
@@ -935,7 +1013,7 @@ func file_carillon_storage_v1_journal_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_journal_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_carillon_storage_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_carillon_storage_v1_journal_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_carillon_storage_v1_journal_proto_goTypes = []any{
 	(JournalKind)(0),      // 0: carillon.storage.v1.JournalKind
 	(JournalState)(0),     // 1: carillon.storage.v1.JournalState
@@ -944,7 +1022,8 @@ var file_carillon_storage_v1_journal_proto_goTypes = []any{
 	(*JournalEntry)(nil),  // 4: carillon.storage.v1.JournalEntry
 	(*StepPolicy)(nil),    // 5: carillon.storage.v1.StepPolicy
 	(*Suspension)(nil),    // 6: carillon.storage.v1.Suspension
-	(*Parent)(nil),        // 7: carillon.storage.v1.Parent
+	(*Cleanup)(nil),       // 7: carillon.storage.v1.Cleanup
+	(*Parent)(nil),        // 8: carillon.storage.v1.Parent
 }
 var file_carillon_storage_v1_journal_proto_depIdxs = []int32{
 	4, // 0: carillon.storage.v1.JournalStatus.cancellation:type_name -> carillon.storage.v1.JournalEntry
@@ -969,7 +1048,7 @@ func file_carillon_storage_v1_journal_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_journal_proto_rawDesc), len(file_carillon_storage_v1_journal_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1530,9 +1530,11 @@ type Template struct {
 	// Level 3. If there are steps, the execution is a workflow run.
 	Steps []*Step `protobuf:"bytes,16,rep,name=steps,proto3" json:"steps,omitempty"`
 	// Level 4. The time limit for a workflow run. 0 means no limit.
-	RunTimeoutMs  int64 `protobuf:"varint,17,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RunTimeoutMs int64 `protobuf:"varint,17,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
+	// Level 5. How long a cancelled handler may clean up. 0 means that it does not.
+	CleanupTimeoutMs int64 `protobuf:"varint,18,opt,name=cleanup_timeout_ms,json=cleanupTimeoutMs,proto3" json:"cleanup_timeout_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Template) Reset() {
@@ -1680,6 +1682,13 @@ func (x *Template) GetSteps() []*Step {
 func (x *Template) GetRunTimeoutMs() int64 {
 	if x != nil {
 		return x.RunTimeoutMs
+	}
+	return 0
+}
+
+func (x *Template) GetCleanupTimeoutMs() int64 {
+	if x != nil {
+		return x.CleanupTimeoutMs
 	}
 	return 0
 }
@@ -2904,6 +2913,8 @@ type Execution struct {
 	Suspension *Suspension `protobuf:"bytes,74,opt,name=suspension,proto3" json:"suspension,omitempty"`
 	// Level 4. Set for the scheduled execution of a child job.
 	Parent *Parent `protobuf:"bytes,75,opt,name=parent,proto3" json:"parent,omitempty"`
+	// Level 5. Set once the execution has been cancelled and its handler allowed to clean up. It can then only end as cancelled.
+	Cleanup *Cleanup `protobuf:"bytes,90,opt,name=cleanup,proto3" json:"cleanup,omitempty"`
 	// Level 4. Set if the execution was requeued before it had started. The start deadline of its template then does not apply to it.
 	IgnoresStartDeadline bool `protobuf:"varint,76,opt,name=ignores_start_deadline,json=ignoresStartDeadline,proto3" json:"ignores_start_deadline,omitempty"`
 	// Level 5. Set if the execution has jitter, and its ready key holds its due time instead of its nominal time.
@@ -3313,6 +3324,13 @@ func (x *Execution) GetSuspension() *Suspension {
 func (x *Execution) GetParent() *Parent {
 	if x != nil {
 		return x.Parent
+	}
+	return nil
+}
+
+func (x *Execution) GetCleanup() *Cleanup {
+	if x != nil {
+		return x.Cleanup
 	}
 	return nil
 }
@@ -7363,7 +7381,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
 	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\rR\x06pinned\"\x98\x05\n" +
+	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xc6\x05\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -7383,7 +7401,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x12attempt_timeout_ms\x18\x0e \x01(\x03R\x10attemptTimeoutMs\x129\n" +
 	"\bsequence\x18\x0f \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\x12/\n" +
 	"\x05steps\x18\x10 \x03(\v2\x19.carillon.storage.v1.StepR\x05steps\x12$\n" +
-	"\x0erun_timeout_ms\x18\x11 \x01(\x03R\frunTimeoutMs\"L\n" +
+	"\x0erun_timeout_ms\x18\x11 \x01(\x03R\frunTimeoutMs\x12,\n" +
+	"\x12cleanup_timeout_ms\x18\x12 \x01(\x03R\x10cleanupTimeoutMs\"L\n" +
 	"\bSequence\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x13continue_on_failure\x18\x02 \x01(\bR\x11continueOnFailure\"\xb5\x04\n" +
@@ -7514,7 +7533,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xb6\x11\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xee\x11\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7581,7 +7600,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"suspension\x18J \x01(\v2\x1f.carillon.storage.v1.SuspensionR\n" +
 	"suspension\x123\n" +
-	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x124\n" +
+	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x126\n" +
+	"\acleanup\x18Z \x01(\v2\x1c.carillon.storage.v1.CleanupR\acleanup\x124\n" +
 	"\x16ignores_start_deadline\x18L \x01(\bR\x14ignoresStartDeadline\x12/\n" +
 	"\x14ready_key_has_offset\x18M \x01(\bR\x11readyKeyHasOffset\x12*\n" +
 	"\x0ereceived_order\x18U \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
@@ -8217,8 +8237,9 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*AuditRecord)(nil),       // 63: carillon.storage.v1.AuditRecord
 	(*Parent)(nil),            // 64: carillon.storage.v1.Parent
 	(*Suspension)(nil),        // 65: carillon.storage.v1.Suspension
-	(*Split)(nil),             // 66: carillon.storage.v1.Split
-	(*Seal)(nil),              // 67: carillon.storage.v1.Seal
+	(*Cleanup)(nil),           // 66: carillon.storage.v1.Cleanup
+	(*Split)(nil),             // 67: carillon.storage.v1.Split
+	(*Seal)(nil),              // 68: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	38, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -8260,58 +8281,59 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	20, // 36: carillon.storage.v1.Execution.updated_template:type_name -> carillon.storage.v1.Template
 	65, // 37: carillon.storage.v1.Execution.suspension:type_name -> carillon.storage.v1.Suspension
 	64, // 38: carillon.storage.v1.Execution.parent:type_name -> carillon.storage.v1.Parent
-	31, // 39: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	33, // 40: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	36, // 41: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
-	9,  // 42: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
-	23, // 43: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	4,  // 44: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	37, // 45: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	35, // 46: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
-	3,  // 47: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	29, // 48: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	42, // 49: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	42, // 50: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	66, // 51: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	67, // 52: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	66, // 53: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	41, // 54: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
-	10, // 55: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	14, // 56: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	27, // 57: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	44, // 58: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	48, // 59: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	19, // 60: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	14, // 61: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	27, // 62: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	48, // 63: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	46, // 64: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	49, // 65: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	49, // 66: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	51, // 67: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	53, // 68: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	55, // 69: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	27, // 70: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	11, // 71: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	60, // 72: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	2,  // 73: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	59, // 74: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	37, // 75: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	58, // 76: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	57, // 77: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	35, // 78: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
-	18, // 79: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	55, // 80: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	12, // 81: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	13, // 82: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 83: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 84: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	61, // 85: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	66, // 39: carillon.storage.v1.Execution.cleanup:type_name -> carillon.storage.v1.Cleanup
+	31, // 40: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	33, // 41: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	36, // 42: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
+	9,  // 43: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
+	23, // 44: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	4,  // 45: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	37, // 46: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	35, // 47: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
+	3,  // 48: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	29, // 49: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	42, // 50: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	42, // 51: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	67, // 52: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	68, // 53: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	67, // 54: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	41, // 55: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
+	10, // 56: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	14, // 57: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 58: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	44, // 59: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	48, // 60: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	19, // 61: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	14, // 62: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 63: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	48, // 64: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	46, // 65: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	49, // 66: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	49, // 67: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	51, // 68: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	53, // 69: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	55, // 70: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	27, // 71: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	11, // 72: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	60, // 73: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 74: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	59, // 75: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	37, // 76: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	58, // 77: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	57, // 78: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	35, // 79: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
+	18, // 80: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	55, // 81: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	12, // 82: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	13, // 83: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 84: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 85: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	61, // 86: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }

@@ -196,6 +196,7 @@ func (m *Template) CloneVT() *Template {
 	r.AttemptTimeoutMs = m.AttemptTimeoutMs
 	r.Sequence = m.Sequence.CloneVT()
 	r.RunTimeoutMs = m.RunTimeoutMs
+	r.CleanupTimeoutMs = m.CleanupTimeoutMs
 	if rhs := m.Payload; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -553,6 +554,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.HasJournal = m.HasJournal
 	r.Suspension = m.Suspension.CloneVT()
 	r.Parent = m.Parent.CloneVT()
+	r.Cleanup = m.Cleanup.CloneVT()
 	r.IgnoresStartDeadline = m.IgnoresStartDeadline
 	r.ReadyKeyHasOffset = m.ReadyKeyHasOffset
 	r.FailedStep = m.FailedStep
@@ -2074,6 +2076,13 @@ func (m *Template) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CleanupTimeoutMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CleanupTimeoutMs))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x90
+	}
 	if m.RunTimeoutMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RunTimeoutMs))
 		i--
@@ -3289,6 +3298,18 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Cleanup != nil {
+		size, err := m.Cleanup.MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
+		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0x5
+		i--
+		dAtA[i] = 0xd2
 	}
 	if len(m.FailedStep) > 0 {
 		i -= len(m.FailedStep)
@@ -7499,6 +7520,9 @@ func (m *Template) SizeVT() (n int) {
 	if m.RunTimeoutMs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.RunTimeoutMs))
 	}
+	if m.CleanupTimeoutMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.CleanupTimeoutMs))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8130,6 +8154,10 @@ func (m *Execution) SizeVT() (n int) {
 	}
 	l = len(m.FailedStep)
 	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Cleanup != nil {
+		l = m.Cleanup.SizeVT()
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
@@ -11312,6 +11340,25 @@ func (m *Template) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.RunTimeoutMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 18:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CleanupTimeoutMs", wireType)
+			}
+			m.CleanupTimeoutMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CleanupTimeoutMs |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -15705,6 +15752,42 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 				return io.ErrUnexpectedEOF
 			}
 			m.FailedStep = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
+		case 90:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Cleanup", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.Cleanup == nil {
+				m.Cleanup = &Cleanup{}
+			}
+			if err := m.Cleanup.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
@@ -27123,6 +27206,25 @@ func (m *Template) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CleanupTimeoutMs", wireType)
+			}
+			m.CleanupTimeoutMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CleanupTimeoutMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -31609,6 +31711,42 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
 			}
 			m.FailedStep = stringValue
+			iNdEx = postIndex
+		case 90:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Cleanup", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.Cleanup == nil {
+				m.Cleanup = &Cleanup{}
+			}
+			if err := m.Cleanup.UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

@@ -200,7 +200,9 @@ type Run struct {
 	// Level 4. Set while the cleanup steps of a stopped run may still run.
 	CleaningUp bool `protobuf:"varint,14,opt,name=cleaning_up,json=cleaningUp,proto3" json:"cleaning_up,omitempty"`
 	// Level 4. From this time on, the leases of steps that were asked to stop are not renewed. 0 means never.
-	RenewUntilMs  int64 `protobuf:"varint,15,opt,name=renew_until_ms,json=renewUntilMs,proto3" json:"renew_until_ms,omitempty"`
+	RenewUntilMs int64 `protobuf:"varint,15,opt,name=renew_until_ms,json=renewUntilMs,proto3" json:"renew_until_ms,omitempty"`
+	// Level 5. Set if the run has a cleanup timeout, but the handlers of its steps may no longer clean up. A requeue clears it.
+	SkipsCleanup  bool `protobuf:"varint,16,opt,name=skips_cleanup,json=skipsCleanup,proto3" json:"skips_cleanup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +326,13 @@ func (x *Run) GetRenewUntilMs() int64 {
 		return x.RenewUntilMs
 	}
 	return 0
+}
+
+func (x *Run) GetSkipsCleanup() bool {
+	if x != nil {
+		return x.SkipsCleanup
+	}
+	return false
 }
 
 // StepProgress is the state of one step of a run. Items start in the order of their indexes, so those below
@@ -518,7 +527,7 @@ const file_carillon_storage_v1_workflow_proto_rawDesc = "" +
 	"\bposition\x18\x03 \x01(\x04R\bposition\x12,\n" +
 	"\x12blocked_nominal_ms\x18\x04 \x01(\x03R\x10blockedNominalMs\x12\x12\n" +
 	"\x04dead\x18\x05 \x01(\bR\x04dead\x12\x17\n" +
-	"\awake_ms\x18\x06 \x01(\x03R\x06wakeMs\"\xdf\x03\n" +
+	"\awake_ms\x18\x06 \x01(\x03R\x06wakeMs\"\x84\x04\n" +
 	"\x03Run\x126\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\x04kind\x12$\n" +
 	"\rdiscriminator\x18\x02 \x01(\tR\rdiscriminator\x127\n" +
@@ -535,7 +544,8 @@ const file_carillon_storage_v1_workflow_proto_rawDesc = "" +
 	"\ttimed_out\x18\r \x01(\bR\btimedOut\x12\x1f\n" +
 	"\vcleaning_up\x18\x0e \x01(\bR\n" +
 	"cleaningUp\x12$\n" +
-	"\x0erenew_until_ms\x18\x0f \x01(\x03R\frenewUntilMs\"\xee\x03\n" +
+	"\x0erenew_until_ms\x18\x0f \x01(\x03R\frenewUntilMs\x12#\n" +
+	"\rskips_cleanup\x18\x10 \x01(\bR\fskipsCleanup\"\xee\x03\n" +
 	"\fStepProgress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +

@@ -59,6 +59,7 @@ func (m *Run) CloneVT() *Run {
 	r.TimedOut = m.TimedOut
 	r.CleaningUp = m.CleaningUp
 	r.RenewUntilMs = m.RenewUntilMs
+	r.SkipsCleanup = m.SkipsCleanup
 	if rhs := m.Steps; rhs != nil {
 		tmpContainer := make([]*StepProgress, len(rhs))
 		for k, v := range rhs {
@@ -213,6 +214,18 @@ func (m *Run) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.SkipsCleanup {
+		i--
+		if m.SkipsCleanup {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x80
 	}
 	if m.RenewUntilMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RenewUntilMs))
@@ -539,6 +552,9 @@ func (m *Run) SizeVT() (n int) {
 	}
 	if m.RenewUntilMs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.RenewUntilMs))
+	}
+	if m.SkipsCleanup {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -1112,6 +1128,26 @@ func (m *Run) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SkipsCleanup", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.SkipsCleanup = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -2117,6 +2153,26 @@ func (m *Run) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SkipsCleanup", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.SkipsCleanup = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -13,10 +13,11 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
-// checkSkipCleanup refuses to skip the cleanup of anything but a run.
+// checkSkipCleanup refuses to skip the cleanup of an execution that cannot have one.
 func (s *Service) checkSkipCleanup(ctx context.Context, e *storagev1.Execution) error {
-	if len(e.GetTemplate().GetSteps()) == 0 {
-		return apierror.InvalidField("skip_cleanup", "is only for a workflow run; for a step, use the id of its run")
+	if t := e.GetTemplate(); len(t.GetSteps()) == 0 && t.GetCleanupTimeoutMs() == 0 {
+		return apierror.InvalidField("skip_cleanup",
+			"is only for a workflow run or a job with a cleanup_timeout; for a cleanup step, use the id of its run")
 	}
 	return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "skip_cleanup")
 }

@@ -35,6 +35,7 @@ func storeJobFields(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1
 			StartDeadlineMs:  v.Positive("job.start_deadline", spec.StartDeadline, limits.MaxStartDeadline),
 			AttemptTimeoutMs: v.Duration("job.attempt_timeout", spec.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
 			RunTimeoutMs:     v.Duration("job.run_timeout", spec.RunTimeout, 0, limits.MinRunTimeout, limits.MaxRunTimeout),
+			CleanupTimeoutMs: v.Duration("job.cleanup_timeout", spec.CleanupTimeout, 0, limits.MinCleanupTimeout, limits.MaxCleanupTimeout),
 			RetentionMs:      v.Duration("job.retention", spec.Retention, 0, limits.MinJobRetention, limits.MaxRetention),
 		},
 		CatchUp:         parseCatchUp(v, spec.CatchUp, spec.Schedule),
@@ -63,6 +64,7 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 		AttemptTimeout: convert.OptionalDuration(t.GetAttemptTimeoutMs()), StrictOverlap: j.StrictOverlap,
 		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey, Steps: convert.Steps(t.GetSteps()), RunTimeout: convert.OptionalDuration(t.GetRunTimeoutMs()),
 		SequenceKey: j.Sequence.GetKey(), SequenceOnFailure: convert.SequenceOnFailure(j.Sequence),
+		CleanupTimeout: convert.OptionalDuration(t.GetCleanupTimeoutMs()),
 	}
 	switch {
 	case t != nil:
@@ -183,6 +185,8 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 // requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
 func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
 	switch { // the highest level first
+	case c.Template.GetCleanupTimeoutMs() != 0:
+		return s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "cleanup_timeout")
 	case c.Template.GetRunTimeoutMs() != 0:
 		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "run_timeout")
 	case slices.ContainsFunc(c.Template.GetSteps(), isCleanup):
@@ -213,6 +217,9 @@ func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob
 
 // requireLevelForUpdate fails unless the cluster has the features that an update uses, if any.
 func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
+	if slices.Contains(u.Fields, "cleanup_timeout") {
+		return s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "cleanup_timeout")
+	}
 	if slices.Contains(u.Fields, "run_timeout") {
 		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "run_timeout")
 	}

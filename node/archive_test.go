@@ -260,8 +260,9 @@ func TestAnOutageBeyondTheHoldLeavesAGapUntilTheNextBase(t *testing.T) {
 		t.Errorf("the alarm says %q", message)
 	}
 	n.awaitArchive("a shard without a base", func(s *backend.ArchiveStatus) bool { return slices.Equal(s.AwaitingBase, []uint32{1}) })
-	if dropped := n.metric("carillon_archive_dropped_holds_total"); dropped != 1 {
-		t.Errorf("%v holds were dropped", dropped)
+	// Every attempt to upload resumes the hold, so it may be dropped more than once.
+	if dropped := n.metric("carillon_archive_dropped_holds_total"); dropped < 1 {
+		t.Error("no hold was dropped")
 	}
 
 	mount()

@@ -83,10 +83,9 @@ func (s *Shard) Get(key []byte) (value []byte, ok bool) {
 // meantime are still found. It reads in key order, in which each seek can continue from the last.
 func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	s.Together(func() {
-		for _, key := range slices.SortedFunc(keys, bytes.Compare) {
-			if !s.Holds(key) {
-				s.noted[string(key)], _ = s.committed.Get(key) // within Together, an empty value is not nil
-			}
+		missing := slices.DeleteFunc(slices.SortedFunc(keys, bytes.Compare), s.Holds)
+		for i, value := range s.committed.getAll(missing) {
+			s.noted[string(missing[i])] = value
 		}
 	})
 }

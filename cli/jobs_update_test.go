@@ -54,6 +54,29 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 	}
 }
 
+func TestClearingAnUnknownFieldSuggestsTheNestedPathsThatEndWithIt(t *testing.T) {
+	s := startReal(t)
+	s.must(words("jobs create --id j --every 1h --spread 10m")...)
+	for field, meant := range map[string]string{
+		"spread":        "schedule.spread",
+		"retry.spread":  "schedule.spread",
+		"cron.zone":     "schedule.cron.zone",
+		"max-elapsed":   "retry.max_elapsed",
+		"maxElapsed":    "retry.max_elapsed",
+		"max-runs":      "schedule.every.max_runs or schedule.cron.max_runs",
+		"retry.seconds": "",
+	} {
+		_, errs, code := s.run("", "jobs", "update", "j", "--clear", field)
+		_, suggestion, _ := strings.Cut(errs, "; did you mean ")
+		if got, _, _ := strings.Cut(suggestion, "?"); code != exit.Usage || got != meant {
+			t.Errorf("--clear %s: exit %d, want a suggestion of %q in %s", field, code, meant, errs)
+		}
+	}
+	if out := s.must(words("jobs update j --clear schedule.spread -o json")...); strings.Contains(out, "spread") {
+		t.Errorf("the suggested path did not clear the jitter: %s", out)
+	}
+}
+
 func TestAWorkerReceivesAJobThatWasMovedWhileReady(t *testing.T) {
 	s := startReal(t)
 	s.must("jobs", "create", "--id", "once", "--queue", "typo", "--payload", "old")

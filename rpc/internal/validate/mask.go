@@ -48,7 +48,7 @@ func resolvePath(patch protoreflect.MessageDescriptor, text, patchName string) (
 			fd = in.Fields().ByJSONName(name)
 		}
 		if fd == nil {
-			return path, fmt.Errorf("which is not a field of %s", patchName)
+			return path, fmt.Errorf("which is not a field of %s%s", patchName, suggestNestedPaths(patch, text))
 		}
 		path.Fields = append(path.Fields, fd)
 		switch {
@@ -66,6 +66,39 @@ func resolvePath(patch protoreflect.MessageDescriptor, text, patchName string) (
 	}
 }
 
+// suggestNestedPaths returns a question to append to an error, if the last part of text names a nested field, or else "".
+func suggestNestedPaths(patch protoreflect.MessageDescriptor, text string) string {
+	if !allowsNestedPaths(patch) {
+		return ""
+	}
+	last := strings.TrimSpace(text[strings.LastIndex(text, ".")+1:])
+	paths := slices.DeleteFunc(pathsTo(patch, last), func(path string) bool { return !strings.Contains(path, ".") })
+	if len(paths) == 0 {
+		return ""
+	}
+	return "; did you mean " + strings.Join(paths, " or ") + "?"
+}
+
+// pathsTo returns the paths of the fields with a name, at any depth that a mask can reach.
+func pathsTo(in protoreflect.MessageDescriptor, name string) (paths []string) {
+	for i := range in.Fields().Len() {
+		fd := in.Fields().Get(i)
+		if string(fd.Name()) == name || fd.JSONName() == name {
+			paths = append(paths, string(fd.Name()))
+		}
+		if HasSubfields(fd) {
+			for _, rest := range pathsTo(fd.Message(), name) {
+				paths = append(paths, string(fd.Name())+"."+rest)
+			}
+		}
+	}
+	return paths
+}
+
+func allowsNestedPaths(patch protoreflect.MessageDescriptor) bool {
+	return patch == (*carillonv1.JobPatch)(nil).ProtoReflect().Descriptor()
+}
+
 // Mask returns the names of the top-level fields to update, in declaration order: those in the mask or, if it is empty, those
 // present in patch. field is the patch's path in the request.
 func (v *Violations) Mask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) []string {
@@ -75,7 +108,6 @@ func (v *Violations) Mask(field string, mask *fieldmaskpb.FieldMask, patch proto
 
 // NestedMask is like mask, but also returns the sorted paths within fields that are not named as a whole. Only jobs have those.
 func (v *Violations) NestedMask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) (names []string, nested []MaskPath) {
-	_, isJob := patch.Interface().(*carillonv1.JobPatch)
 	named, whole := map[protoreflect.Name]bool{}, map[protoreflect.Name]bool{}
 	for _, text := range mask.GetPaths() {
 		path, err := resolvePath(patch.Descriptor(), text, field)
@@ -88,7 +120,7 @@ func (v *Violations) NestedMask(field string, mask *fieldmaskpb.FieldMask, patch
 		switch {
 		case !path.isNested():
 			whole[top] = true
-		case !isJob:
+		case !allowsNestedPaths(patch.Descriptor()):
 			v.Add("update_mask", "names %q, but %s can only be replaced as a whole", text, top)
 		case len(nested) == limits.MaxMaskPaths:
 			v.Add("update_mask", "has more than %d nested paths; replace labels or headers as a whole instead", limits.MaxMaskPaths)

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -101,6 +102,36 @@ func TestAnExplanationIsIncompleteBeyondAHundredExecutions(t *testing.T) {
 		}
 	}
 	s.wantReasons("a", carillonv1.Reason_REASON_NO_WORKER, carillonv1.Reason_REASON_NOT_DUE)
+}
+
+func TestARunFromBeforeAChangeOfTheScheduleIsExplainedWithItsOwnSettings(t *testing.T) {
+	for _, change := range []struct{ patch, path string }{
+		{`{"schedule": {"spread": "20s"}}`, "schedule.spread"},
+		{`{"schedule": {"every": {"interval": "7200s"}}}`, "schedule.every.interval"},
+	} {
+		t.Run(change.path, func(t *testing.T) {
+			s := newJobScene(t, fsm.MaxLevel)
+			s.add(`{"schedule": {"every": {"interval": "3600s"}, "spread": "10s"}}`)
+			s.minutes(62)
+			s.change(change.patch, change.path)
+			s.wantReasons("j", carillonv1.Reason_REASON_NO_WORKER, carillonv1.Reason_REASON_NOT_DUE)
+			shows(t, s.adviceFor("j"), "No worker is serving queue default.", "--queue default")
+
+			id := s.failNextLease().ExecutionId
+			shows(t, s.adviceFor("j"), "<carillon dead-letters requeue "+id)
+			s.change(`{"priority": 9}`)
+			shows(t, s.adviceFor("j"), "The job has changed since: priority.")
+		})
+	}
+}
+
+func TestTheLastRunFromBeforeAChangeOfTheScheduleIsShownToACallerOfItsQueue(t *testing.T) {
+	g := newGuardedScene(t)
+	g.as("admin", "POST /v1/jobs", `{"id":"j","tenant":"acme","queue":"mail","schedule":{"every":{"interval":"3600s"}}}`, 200)
+	g.b.pass(3_600_000)
+	g.b.pass(60_000)
+	g.as("admin", "PATCH /v1/jobs/j?tenant=acme&update_mask=schedule.spread", `{"schedule":{"spread":"20s"}}`, 200)
+	shows(t, g.as("operator", "GET /v1/jobs/j?tenant=acme", "", 200), "executionId", "EXECUTION_STATE_READY")
 }
 
 func TestAReplacedJobIsExplainedByItsReplacement(t *testing.T) {

@@ -88,7 +88,9 @@ func LastOutcomes(r rows.Reader, view *JobView) (successMS, failureMS int64) {
 
 // newest finds the execution of a job's schedule with the highest nominal instant before id's.
 func newest(f *search.Finder, id *keys.Identity, j *storagev1.Job) *storagev1.Execution {
-	c := &occurrenceLister{Finder: f, q: OccurrenceQuery{Tenant: id.Tenant, JobID: id.JobID}, j: j, limit: maxLastSeeks, seeks: maxLastSeeks}
+	c := &occurrenceLister{
+		Finder: f, q: OccurrenceQuery{Tenant: id.Tenant, JobID: id.JobID}, j: j, limit: maxLastSeeks, seeks: maxLastSeeks, withTemplates: true,
+	}
 	c.leased()
 	for _, g := range slices.Backward(c.groups()) {
 		// Only rows newer than those already found matter. Later buckets usually hold

@@ -88,6 +88,8 @@ type occurrenceLister struct {
 	seeks int
 	// withSteps includes the steps of workflows, although they are not occurrences.
 	withSteps bool
+	// withTemplates keeps the executions' settings, such as their queues, which a page of occurrences leaves out.
+	withTemplates bool
 
 	// fromMS is the start time, from the query or the cursor.
 	fromMS int64
@@ -162,7 +164,10 @@ func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
 	}
 	c.bytes += e.SizeVT()
 	queue := e.Template.GetQueue()
-	e.Result, e.Progress, e.Template = nil, nil, nil
+	e.Result, e.Progress = nil, nil
+	if !c.withTemplates {
+		e.Template = nil
+	}
 	c.add(occurrenceOrder(e.NominalMs, keys.KindChar(e.Kind), e.Discriminator), Occurrence{
 		FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e, Queue: queue,
 	})

@@ -16,7 +16,7 @@ import (
 // Workers make these calls themselves.
 const workers = "carillon.v1.WorkerService"
 
-var workerCalls = []string{"Exchange", "ListItems", "LoadJournal", "RecordJournal"}
+var workerCalls = []string{"AwaitJournal", "Exchange", "ListItems", "LoadJournal", "RecordJournal"}
 
 func TestEveryCallOfTheAPIIsAMethodAndInTheDocs(t *testing.T) {
 	body, err := os.ReadFile("../docs/guides/go-client.md")

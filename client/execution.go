@@ -45,7 +45,8 @@ type Execution struct {
 	// and Queue are those of its job.
 	ID, JobID, Tenant, Queue string
 	// Attempt is the number of this attempt, starting at 1, and MaxAttempts is the
-	// limit set by the retry policy. Released deliveries are not counted.
+	// limit set by the retry policy. Released deliveries are not counted. To recognize
+	// the last attempt, use [Execution.AttemptsLeft].
 	Attempt, MaxAttempts uint32
 	// FencingNumber is a fencing token: it increases with each delivery of the
 	// execution. Pass it to your own database to reject writes from a worker whose
@@ -108,11 +109,17 @@ type Execution struct {
 	log *capture.Log
 	// hasJournal is whether there were entries when the attempt began.
 	hasJournal bool
-	journal    journal.Attempt
+	// isOrdered is whether the server has reached orderedLevel, and isReplay whether the lease has a receivedOrder.
+	isOrdered, isReplay              bool
+	uncountedAttempts, receivedOrder uint32
+	receivedAt                       time.Time
 
-	mu       sync.Mutex
-	deadline time.Time
-	progress []byte
+	mu sync.Mutex
+	// journal is nil until the first durable call, and hasReturned is set when the handler has.
+	journal     *journal.Attempt
+	hasReturned bool
+	deadline    time.Time
+	progress    []byte
 	// changes counts calls of SetProgress, and reported is how many of them the server
 	// has acknowledged.
 	changes, reported uint64
@@ -136,6 +143,8 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
 		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease), hasJournal: l.GetHasJournal(),
+		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedOrder: l.GetReceivedOrder(), receivedAt: now,
+		isReplay: l.ReceivedOrder != nil,
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
 		e.attemptDeadline = now.Add(e.AttemptTimeout)
@@ -287,6 +296,14 @@ type retryAfter struct {
 
 func (e *retryAfter) Unwrap() error { return e.error }
 
+// retryDelay returns the delay that RetryAfter has given err, or nil.
+func retryDelay(err error) *durationpb.Duration {
+	if after, ok := errors.AsType[*retryAfter](err); ok {
+		return durationpb.New(max(0, min(after.delay, 7*24*time.Hour)))
+	}
+	return nil
+}
+
 // Release wraps a handler's error to return the execution to its queue as if it had
 // never been claimed. It is immediately available to any worker, and the attempt is
 // not counted.
@@ -313,8 +330,9 @@ type snoozed struct {
 	until time.Time
 	delay time.Duration
 	// awaits, if not empty, replaces both: it names the journal entries of a suspension.
-	awaits    []string
-	awaitsAll bool
+	awaits        []string
+	awaitsAll     bool
+	receivedOrder uint32
 }
 
 func (s *snoozed) Is(target error) bool { return target == journal.ErrSuspended && len(s.awaits) > 0 }
@@ -342,7 +360,7 @@ func isFailure(err error) bool {
 // message converts the snooze to its protobuf message.
 func (s *snoozed) message() *carillonv1.Snoozed {
 	if len(s.awaits) > 0 {
-		return &carillonv1.Snoozed{Awaits: s.awaits, AwaitsAll: s.awaitsAll}
+		return &carillonv1.Snoozed{Awaits: s.awaits, AwaitsAll: s.awaitsAll, ReceivedOrder: &s.receivedOrder}
 	}
 	// The server rejects times up to 1970. Send those as a zero delay, which means
 	// immediately.

@@ -109,6 +109,10 @@ type Job struct {
 	// RunTimeout is the time limit for a run of Steps, which then stops them and becomes a
 	// dead letter. 0 means no limit.
 	RunTimeout time.Duration
+	// CleanupTimeout lets a handler with durable steps undo its work for this long, 1 second to
+	// 30 days, when its execution is cancelled; see ErrCancelled in package durable. 0 means
+	// no cleanup.
+	CleanupTimeout time.Duration
 }
 
 // Request converts the job to an item for [Client.BatchCreateJobs].
@@ -132,6 +136,7 @@ func (j Job) Spec() *JobSpec {
 		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
 		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
 		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps), RunTimeout: duration(j.RunTimeout),
+		CleanupTimeout: duration(j.CleanupTimeout),
 	}
 }
 

@@ -39,6 +39,7 @@ func recovering(next Handler) Handler {
 // must be called from a deferred function.
 func panicked(ctx context.Context, p any) error {
 	stack := panicStack()
+	logOf(ctx).SetMuted(false)
 	Logger(ctx).Error("handler panicked", "panic", p, "stack", stack)
 	return fmt.Errorf("panic: %v\n%s", p, stack)
 }

@@ -18,6 +18,8 @@ type runQueue struct {
 	mu      sync.Mutex
 	free    int
 	waiting []*delivery
+	// lingering has a function for each handler that waits in memory for a durable call, which makes it give up its slot.
+	lingering []*context.CancelFunc
 }
 
 func newRunQueue(slots int) *runQueue { return &runQueue{free: slots} }
@@ -26,12 +28,33 @@ func newRunQueue(slots int) *runQueue { return &runQueue{free: slots} }
 func (l *runQueue) join(d *delivery) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.free <= 1 && len(l.lingering) > 0 {
+		(*l.lingering[0])()
+		l.lingering = l.lingering[1:]
+	}
 	if l.free > 0 {
 		l.free--
 		return true
 	}
 	l.waiting = append(l.waiting, d)
 	return false
+}
+
+// linger calls giveUp when no slot is free, until stop is called. A full worker cannot tell whether jobs need a slot, because it does
+// not claim, so it assumes that they do.
+func (l *runQueue) linger(giveUp context.CancelFunc) (stop func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.free == 0 {
+		giveUp()
+		return func() {}
+	}
+	l.lingering = append(l.lingering, &giveUp)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.lingering = slices.DeleteFunc(l.lingering, func(other *context.CancelFunc) bool { return other == &giveUp })
+	}
 }
 
 // leave gives up a handler slot. If a delivery is waiting, the slot passes to it and

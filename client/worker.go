@@ -114,6 +114,11 @@ type WorkerConfig struct {
 	// type of a [Handle] function lacks, and then makes it a dead letter. Otherwise the field
 	// is ignored with a warning. Workflow steps and protobuf messages are exempt.
 	StrictPayloads bool
+	// Linger is how long a handler whose durable calls are all waiting stays in memory before
+	// it is suspended, at most 60 seconds. It does not linger for a sleep that ends later, while
+	// the worker stops or has no free slot, or in the second half of its attempt timeout.
+	// Default: 1 second. A negative value turns lingering off.
+	Linger time.Duration
 }
 
 // Worker claims executions from queues and runs a [Handler] for each. It renews their
@@ -149,6 +154,7 @@ func NewWorker(c *Client, config WorkerConfig, handler Handler) *Worker {
 	}
 	config.MaxStuck = min(cmp.Or(config.MaxStuck, config.Concurrency), config.Concurrency)
 	config.WaitForUpgrade = cmp.Or(config.WaitForUpgrade, time.Hour)
+	config.Linger = cmp.Or(config.Linger, time.Second)
 	if config.Logger == nil {
 		config.Logger = c.options.workerLogger
 	}
@@ -193,6 +199,8 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		return invalid("stuck after", "must not be negative, is %s", c.StuckAfter)
 	case c.WaitForUpgrade > 7*24*time.Hour:
 		return invalid("wait for upgrade", "want at most 7 days, is %s", c.WaitForUpgrade)
+	case c.Linger > time.Minute:
+		return invalid("linger", "want at most 60 s, is %s", c.Linger)
 	case slices.ContainsFunc(c.Middleware, func(m Middleware) bool { return m == nil }):
 		return invalid("middleware", "one of them is nil")
 	}

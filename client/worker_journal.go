@@ -3,48 +3,84 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
-	"github.com/carillon-scheduler/carillon/internal/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-var _ journal.Scope = handlerScope{}
-
-func (s handlerScope) Attempt() *journal.Attempt { return &s.execution.journal }
-func (s handlerScope) ExecutionID() string       { return s.execution.id }
-func (s handlerScope) Interrupted() error        { return context.Cause(s.execution.ctx) }
-
-func (s handlerScope) Load() (map[string]*carillonv1.JournalEntry, error) {
-	c, e, entries := s.run.worker.client, s.execution, map[string]*carillonv1.JournalEntry{}
-	if !e.hasJournal {
-		return entries, nil
+func (s handlerScope) Load() (entries []*carillonv1.JournalEntry, status *carillonv1.JournalStatus, err error) {
+	c, e := s.run.worker.client, s.execution
+	if !e.hasJournal && e.isOrdered { // otherwise the request shows whether the server has journals at all
+		return nil, nil, nil
 	}
-	req := &carillonv1.LoadJournalRequest{Id: e.id, LeaseToken: e.token}
-	err := retryTransient(e.ctx, func() error {
-		for entry, err := range paging.Items(pages(e.ctx, c, standard, c.journals.LoadJournal, req), (*carillonv1.LoadJournalResponse).GetEntries) {
+	req := &carillonv1.LoadJournalRequest{Id: e.id, LeaseToken: e.token, UnderstandsFailures: true}
+	err = retryTransient(e.ctx, func() error {
+		entries, status = nil, nil
+		for page, err := range pages(e.ctx, c, standard, c.journals.LoadJournal, req) {
 			if err != nil {
 				return err
 			}
-			entries[entry.GetName()] = entry
+			entries = append(entries, page.GetEntries()...)
+			if status == nil {
+				status = page.GetStatus()
+			} else {
+				status.Cancellation = page.GetStatus().GetCancellation()
+			}
 		}
 		return nil
 	})
-	if isFinal(err) && errors.Is(err, ErrFailedPrecondition) {
-		err = s.run.loseLease(e)
+	if lacksJournals(err) {
+		return nil, nil, fmt.Errorf("to use durable steps, %w (%v)", journal.ErrOldServer, err)
 	}
-	return entries, err
+	return entries, status, s.checkLease(err)
+}
+
+// lacksJournals reports whether err comes from a server that does not know LoadJournal, or whose cluster cannot use it yet.
+func lacksJournals(err error) bool {
+	failed, ok := errors.AsType[*Error](err)
+	return ok && (failed.Code == connect.CodeUnimplemented ||
+		failed.Code == connect.CodeFailedPrecondition && strings.Contains(failed.Message, "needs state machine level"))
+}
+
+// checkLease stops the attempt if err says that its lease has ended.
+func (s handlerScope) checkLease(err error) error {
+	if isFinal(err) && errors.Is(err, ErrFailedPrecondition) {
+		return s.run.loseLease(s.execution)
+	}
+	return err
+}
+
+func (s handlerScope) Await(ctx context.Context, req *carillonv1.AwaitJournalRequest) (res *carillonv1.AwaitJournalResponse, err error) {
+	c, e := s.run.worker.client, s.execution
+	req.Id, req.LeaseToken = e.id, e.token
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(e.ctx, cancel)()
+	err = retryTransient(ctx, func() (err error) {
+		res, err = unaryWaiting(s.run.atHome(ctx), c, req.GetWait().AsDuration(), c.journals.AwaitJournal, req)
+		if lacksJournals(err) { // the execution's shard has reached the level, so the others are about to
+			return &Error{Code: connect.CodeUnavailable, Message: err.Error()}
+		}
+		return err
+	})
+	if err != nil && s.Interrupted() != nil {
+		return nil, s.Interrupted()
+	}
+	return res, s.checkLease(err)
 }
 
 // Record outlasts the handler's context by recordGrace, so that a function which has finished need not run again.
-func (s handlerScope) Record(item *carillonv1.RecordJournalItem) (entry *carillonv1.JournalEntry, isPermanent bool, err error) {
+func (s handlerScope) Record(item *carillonv1.RecordJournalItem) (result *carillonv1.RecordJournalResult, isPermanent bool, err error) {
 	e := s.execution
 	item.ExecutionId, item.LeaseToken = e.id, e.token
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(e.ctx, func() { time.AfterFunc(recordGrace, cancel) })()
-	var result *carillonv1.RecordJournalResult
 	err = retryTransient(ctx, func() error {
 		w := &journalWrite{item: item, done: make(chan error, 1)}
 		if err := s.run.journalWrites.Add(w); err != nil {
@@ -68,7 +104,7 @@ func (s handlerScope) Record(item *carillonv1.RecordJournalItem) (entry *carillo
 	case item.GetRun() != nil && !result.GetDuplicate():
 		result.Entry.Result = item.GetRun().GetResult()
 	}
-	return result.GetEntry(), false, nil
+	return result, false, nil
 }
 
 // retryTransient calls try until it succeeds, fails permanently or ctx ends. An expired token may be replaced, so it is transient.
@@ -116,30 +152,5 @@ func (r *run) sendJournalWrites(batch []*journalWrite) {
 		} else {
 			w.done <- nil
 		}
-	}
-}
-
-// settle waits for the attempt's durable calls. It returns their failure or suspension if there is one, and otherwise err, which
-// is the handler's.
-func (e *Execution) settle(err error) error {
-	switch end := e.journal.Wait(err); {
-	case end.IsPermanent:
-		return NonRetryable(end.Failure)
-	case end.Failure != nil:
-		return end.Failure
-	case len(end.Awaits) > 0:
-		return &snoozed{awaits: end.Awaits, awaitsAll: end.AwaitsAll}
-	}
-	return err
-}
-
-// settling shows middleware the attempt's real outcome, even if next has ignored the error of a durable call.
-func settling(next Handler) Handler {
-	return func(ctx context.Context, e *Execution) ([]byte, error) {
-		result, err := next(ctx, e)
-		if scope, ok := ctx.Value(scopeKey{}).(handlerScope); ok { // middleware may have replaced e
-			err = scope.execution.settle(err)
-		}
-		return result, err
 	}
 }

@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
@@ -34,6 +32,8 @@ type run struct {
 	// denialLogged is when a denied claim was last logged, or zero if one has succeeded since.
 	denialLogged time.Time
 
+	// claiming ends when the worker begins to stop.
+	claiming context.Context
 	// work is the context of heartbeats and completions. It outlives Run's context, so
 	// that they continue during shutdown.
 	work    context.Context
@@ -54,13 +54,15 @@ type run struct {
 	atHome func(context.Context) context.Context
 	// These limit the warnings about jobs from a newer version of the application, by handler.
 	upgradeWarnings, fieldWarnings throttle.Keys
+	// durableWarnings limits the warnings about mistakes in durable handlers.
+	durableWarnings throttle.Keys
 	// handlers counts executions until their handler returns, and executions until
 	// their completion is done. background counts all other goroutines.
 	handlers, executions, background sync.WaitGroup
 }
 
 func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
-	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), activeLeases: newActiveLeases()}
+	r := &run{worker: w, log: w.config.Logger.With("worker", w.config.Name), activeLeases: newActiveLeases(), claiming: ctx}
 	r.slots = newSlots(w.config.Concurrency, w.config.Prefetch, w.config.ClaimBatch)
 	r.runQueue = newRunQueue(w.config.Concurrency)
 	r.handler = wrapped(w.handler, w.config.Middleware)
@@ -122,6 +124,7 @@ func (r *run) deliver(e *Execution) *delivery {
 	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
 	if r.worker.config.CaptureLogs {
 		e.log = capture.NewLog(func() { r.logs.enqueue(e) })
+		e.log.SetMuted(e.isReplay)
 	}
 	ctx = context.WithValue(traceOf(ctx, e), scopeKey{}, handlerScope{r, e})
 	d := &delivery{ctx: ctx, execution: e}
@@ -203,12 +206,12 @@ func (r *run) execute(ctx context.Context, e *Execution) {
 func (r *run) handle(ctx context.Context, e *Execution) (end *outcome) {
 	defer func() {
 		if p := recover(); p != nil {
-			e.journal.Close()
+			e.closeJournal()
 			end = outcomeOf(ctx, e, nil, e.settle(panicked(ctx, p)))
 		}
 	}()
 	result, err := r.handler(ctx, e)
-	e.journal.Close()
+	e.closeJournal()
 	if err = e.settle(err); err == nil && len(result) > MaxResult {
 		Logger(ctx).Warn("the result was truncated", "bytes", len(result), "limit", MaxResult)
 		result = truncateResult(result, e.ContentType)
@@ -288,7 +291,6 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 	}
 	var (
 		snooze *snoozed
-		after  *retryAfter
 		final  *nonRetryable
 		back   *released
 	)
@@ -300,15 +302,11 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 	case errors.As(err, &snooze):
 		end.name, end.item.Outcome = "snoozed", &carillonv1.CompleteItem_Snoozed{Snoozed: snooze.message()}
 	case errors.As(err, &final):
-		end.name, end.item.Outcome = "failed_final", failure(&carillonv1.Failed{Error: end.text, NonRetryable: true})
+		end.name, end.item.Outcome = "failed_final", failure(&carillonv1.Failed{Error: end.text, NonRetryable: true, FailedStep: e.failedStep(err)})
 	case errors.Is(context.Cause(ctx), ErrShutdown), errors.As(err, &back):
 		end.name, end.item.Outcome = "released", &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}}
 	default:
-		failed := &carillonv1.Failed{Error: end.text}
-		if errors.As(err, &after) {
-			failed.RetryAfter = durationpb.New(max(0, min(after.delay, 7*24*time.Hour)))
-		}
-		end.name, end.item.Outcome = "failed", failure(failed)
+		end.name, end.item.Outcome = "failed", failure(&carillonv1.Failed{Error: end.text, RetryAfter: retryDelay(err)})
 	}
 	end.isOutdated = end.item.GetFailed() != nil && errors.As(err, new(*outdated))
 	return end

@@ -29,11 +29,15 @@ const (
 // Work starts a worker and registers its queues, so that [Server.Advance] waits for
 // their executions. The worker runs until the test ends or stop is called; stop waits
 // for it to exit. If the worker exits with an error, the test fails. By default, a job
-// without a handler fails at once instead of waiting for a newer worker.
+// without a handler fails at once instead of waiting for a newer worker, and on the
+// virtual clock a durable call that must wait is suspended without lingering.
 func (s *Server) Work(config client.WorkerConfig, handler client.Handler) (stop func()) {
 	s.t.Helper()
 	if config.WaitForUpgrade == 0 {
 		config.WaitForUpgrade = -1
+	}
+	if config.Linger == 0 && s.isVirtual {
+		config.Linger = -1
 	}
 	worker := client.NewWorker(s.client, config, handler)
 	if err := worker.Validate(); err != nil {

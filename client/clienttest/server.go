@@ -49,9 +49,10 @@ type Server struct {
 	// CLI's --addr flag.
 	Addr string
 
-	t      testing.TB
-	node   *node.Running
-	client *client.Client
+	t         testing.TB
+	node      *node.Running
+	client    *client.Client
+	isVirtual bool
 
 	mu sync.Mutex
 	// queues counts, by queue, the registered workers that Advance waits for.
@@ -109,7 +110,7 @@ func Start(t testing.TB, opts ...Option) *Server {
 	defer late.Stop()
 	select {
 	case running := <-ready:
-		s := &Server{Addr: running.Address, t: t, node: running, queues: map[string]int{}}
+		s := &Server{Addr: running.Address, t: t, node: running, isVirtual: !o.real, queues: map[string]int{}}
 		s.client = s.NewClient()
 		return s
 	case err := <-ended:

@@ -50,7 +50,9 @@ func (e *ChildError) Error() string {
 }
 
 // Unwrap marks the error as [client.NonRetryable].
-func (e *ChildError) Unwrap() error { return client.NonRetryable(errors.New(e.Message)) }
+func (e *ChildError) Unwrap() error {
+	return client.NonRetryable(&journal.RecordedError{Message: e.Message})
+}
 
 // Start is [StartJob] for the job that [client.Kind.Job] returns.
 func Start[A, R any](ctx context.Context, name string, kind client.Kind[A, R], arg A, options client.Job) (Child[R], error) {
@@ -68,23 +70,23 @@ func StartJob[R any](ctx context.Context, name string, job client.Job) (Child[R]
 }
 
 func start[R any](ctx context.Context, name, contentType string, build func() (client.Job, error)) (child Child[R], err error) {
-	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_CHILD)
+	call, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_CHILD)
 	if err != nil {
 		return child, err
 	}
 	defer call.End()
-	if entry == nil {
+	entry, err := call.Start(func() (*carillonv1.RecordJournalItem, error) {
 		job, err := build()
 		if err != nil {
-			return child, call.FailPermanently(err)
+			return nil, err
 		}
 		if job.IdempotencyKey != "" || !job.CreateBefore.IsZero() {
-			return child, call.FailPermanently(errors.New("a child is identified by its name, so it cannot have IdempotencyKey or CreateBefore"))
+			return nil, errors.New("a child is identified by its name, so it cannot have IdempotencyKey or CreateBefore")
 		}
-		spec := &carillonv1.RecordJournalItem_Child{Child: jobtrace.With(ctx, job.Spec())}
-		if entry, err = call.Record(&carillonv1.RecordJournalItem{Entry: spec}); err != nil {
-			return child, err
-		}
+		return &carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Child{Child: jobtrace.With(ctx, job.Spec())}}, nil
+	})
+	if err != nil {
+		return child, err
 	}
 	return Child[R]{Name: name, JobID: entry.GetChildJobId(), contentType: contentType}, nil
 }
@@ -140,13 +142,13 @@ func (c Child[R]) outcome(call *journal.Call, entry *carillonv1.JournalEntry) (o
 // First returns the first of 1 to 100 children to end, with or without success, or [ErrSuspended]
 // until one does. The others keep running. The timeout and ok are as for [Wait].
 func First[R any](ctx context.Context, name string, timeout time.Duration, children ...Child[R]) (first Child[R], ok bool, err error) {
-	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_WAIT)
+	call, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_WAIT)
 	if err != nil {
 		return first, false, err
 	}
 	defer call.End()
 	names := namesOf(children)
-	entry, err = call.Await(entry, waitItem(&carillonv1.JournalWait{Children: names}, timeout))
+	entry, err := call.Await(waitItem(&carillonv1.JournalWait{Children: names}, timeout))
 	if err != nil || entry.GetState() == carillonv1.JournalState_JOURNAL_STATE_TIMED_OUT {
 		return first, false, err
 	}

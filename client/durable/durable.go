@@ -10,15 +10,19 @@
 //	}
 //
 // Every attempt runs the handler from the top. A call whose name is in the execution's
-// journal returns the stored outcome, and code outside such calls runs again. Order is never
-// compared, so a deployment may add or move steps. An attempt may use each name once. Values
-// are encoded as [client.Handle] describes, normally as JSON, and have at most 256 KiB.
+// journal ignores its other arguments and returns the stored outcome, and code outside such calls
+// runs again. A deployment may add, move or remove steps. An attempt may use each name once.
+// Values are encoded as [client.Handle] describes, normally as JSON, and have at most 256 KiB.
+//
+// A call that must wait first blocks for up to [client.WorkerConfig.Linger], and then returns
+// [ErrSuspended].
 //
 // # Errors
 //
-// A function's error is not recorded, so the next attempt calls the function again, and it may
-// then succeed. A failure that selects what the handler does next, such as a declined card, must
-// therefore be returned as the step's value. A [ChildError] is recorded, and is safe to act on.
+// A [StepError], a [ChildError] and [ErrCancelled] are recorded, so every replay returns them
+// too, and the handler may compensate for them. The error of a function of [Run] is not recorded:
+// the next attempt calls the function again, and it may then succeed. Use [RunWith] for a step
+// whose failure selects what the handler does next.
 //
 // Any other error, such as [ErrSuspended], decides how the attempt ends even if the handler
 // ignores it, and all later calls return it too. Misuse or an exceeded limit makes the execution
@@ -27,10 +31,18 @@
 // # Concurrency
 //
 // All functions need a context that derives from a handler's, and are safe for concurrent
-// use. An attempt ends only after the calls that have begun. Once one goroutine is suspended,
-// the others cannot begin a call until the execution resumes, so use [Parallel] if any branch
-// waits. A function's error takes precedence over a suspension if the handler returns it, or if
-// it occurs after the suspension and is not a cancellation caused by it.
+// use. The branches of [Parallel] and [Race] receive outcomes one at a time, and in the same
+// order in every replay. The execution is suspended only when no branch can continue.
+//
+// Plain goroutines, such as those of an errgroup, are ordered too, but only as far as they can be
+// observed: the next outcome is held back until the process is idle, for at most 100 ms. Use Race
+// instead of a select statement if the winner matters. Once one plain goroutine is suspended, the
+// others cannot begin a call until the execution resumes. Cancelling the context of a plain
+// goroutine ends its wait.
+//
+// If the handler returns while calls are pending, their waits are abandoned, and the attempt ends
+// when the running functions have been recorded. A function's error takes precedence over a
+// suspension if the handler returns it.
 package durable
 
 import (
@@ -43,7 +55,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/client/internal/values"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -54,50 +65,11 @@ import (
 // failure; middleware can recognize it with [errors.Is].
 var ErrSuspended = journal.ErrSuspended
 
-// Run calls f unless the journal has its result, and returns the decoded stored result. If f
-// fails, Run stores nothing and returns f's error, and the name may be tried again.
-//
-// A crash before the result is stored repeats f; see [Key]. The function must use the context
-// that it is given, and cannot make durable calls.
-func Run[T any](ctx context.Context, name string, f func(context.Context) (T, error)) (result T, err error) {
-	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_RUN)
-	if err != nil {
-		return result, err
-	}
-	defer call.End()
-	if entry == nil {
-		if ctx.Err() != nil {
-			return result, context.Cause(ctx)
-		}
-		value, err := f(call.Enter(ctx))
-		if err != nil {
-			call.NoteError(ctx, err)
-			return result, err
-		}
-		encoded, err := values.Encode(value, "")
-		if err != nil {
-			return result, call.FailPermanently(fmt.Errorf("encode the result: %w", err))
-		}
-		if len(encoded) > client.MaxResult {
-			return result, call.FailPermanently(fmt.Errorf("the result has %d bytes; the limit is %d", len(encoded), client.MaxResult))
-		}
-		run := &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: encoded}}
-		if entry, err = call.Record(&carillonv1.RecordJournalItem{Entry: run}); err != nil {
-			return result, err
-		}
-	}
-	return decode[T](call, entry, "")
-}
-
-// Key returns an idempotency key for the function of [Run] that was given ctx, or "" outside
-// one. It depends only on the execution and the step's name. Once in package sqljobs uses it
-// automatically.
-func Key(ctx context.Context) string {
-	if call := journal.Running(ctx); call != nil {
-		return call.Key()
-	}
-	return ""
-}
+// ErrCancelled means that the execution was cancelled, and that its job has a
+// [client.Job.CleanupTimeout]. Every sleep, wait and retry delay that is pending returns it, or
+// else the next call does, once. Later calls work as usual, so the handler can undo its work and
+// then return the error. The execution ends as cancelled whatever the handler returns.
+var ErrCancelled = journal.ErrCancelled
 
 // Sleep returns [ErrSuspended] until d has passed on the server's clock, counted from the first
 // call with this name.
@@ -114,18 +86,19 @@ func SleepUntil(ctx context.Context, name string, t time.Time) error {
 }
 
 func sleep(ctx context.Context, name string, s *carillonv1.JournalSleep) error {
-	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_SLEEP)
+	call, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_SLEEP)
 	if err != nil {
 		return err
 	}
 	defer call.End()
-	_, err = call.Await(entry, &carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Sleep{Sleep: s}})
+	_, err = call.Await(&carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Sleep{Sleep: s}})
 	return err
 }
 
 // Wait returns the payload of a signal from [client.Client.SignalJob], or [ErrSuspended] until
 // it arrives. A signal without a payload is true if T can hold a bool, and otherwise T's zero
-// value. The type struct{} ignores the payload. The signal's name is also the step's.
+// value. The type struct{} ignores the payload. The signal's name is also the step's, so use
+// [WaitAny] to wait for the same signal more than once.
 //
 // If the timeout passes first, ok is false. A timeout of 0 means no limit, and a negative one
 // accepts only a signal that has already arrived.
@@ -137,12 +110,13 @@ func Wait[T any](ctx context.Context, signal string, timeout time.Duration) (pay
 // WaitAny is like [Wait] for the first of 1 to 100 signals. It returns that signal's name, or ""
 // at the timeout. If the payloads have different types, use json.RawMessage as T.
 func WaitAny[T any](ctx context.Context, name string, timeout time.Duration, signals ...string) (signal string, payload T, err error) {
-	call, entry, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_WAIT)
+	call, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_WAIT)
 	if err != nil {
 		return "", payload, err
 	}
 	defer call.End()
-	if entry, err = call.Await(entry, waitItem(&carillonv1.JournalWait{Signals: signals}, timeout)); err != nil {
+	entry, err := call.Await(waitItem(&carillonv1.JournalWait{Signals: signals}, timeout))
+	if err != nil {
 		return "", payload, err
 	}
 	if signal = entry.GetReceivedSignal(); signal != "" && len(entry.GetResult()) == 0 {
@@ -162,9 +136,7 @@ func absentPayload[T any]() T {
 }
 
 func waitItem(wait *carillonv1.JournalWait, timeout time.Duration) *carillonv1.RecordJournalItem {
-	if timeout != 0 {
-		wait.Timeout = durationpb.New(max(0, timeout))
-	}
+	wait.Timeout = optionalDuration(timeout)
 	return &carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Wait{Wait: wait}}
 }
 

@@ -179,7 +179,7 @@ func TestMiddlewareSeesASuspensionAndCannotHideIt(t *testing.T) {
 	f.expectState("parent", "SUSPENDED")
 }
 
-func TestParallelStepsAreRecordedBeforeASuspension(t *testing.T) {
+func TestRunningStepsAreRecordedAfterTheHandlerReturns(t *testing.T) {
 	f := start(t)
 	var steps errgroup.Group
 	var attempts atomic.Int32
@@ -198,7 +198,7 @@ func TestParallelStepsAreRecordedBeforeASuspension(t *testing.T) {
 			})
 			<-begun
 		}
-		return durable.Sleep(ctx, "nap", time.Hour)
+		return io.EOF
 	})
 	f.Advance(day)
 	f.expectEvents("new")
@@ -334,7 +334,6 @@ func TestLimitsAndMisuseMakeADeadLetterThatNamesTheCause(t *testing.T) {
 			fill(ctx, 31, client.MaxResult)
 			_ = durable.Sleep(ctx, "nap", time.Minute)
 			_, _ = durable.Run(ctx, "last", returning(make([]byte, client.MaxResult)))
-			_, _ = durable.Run(ctx, "excess", returning(1))
 		}},
 		"unencodable": {"unsupported type", 1, func(ctx context.Context) { _, _ = durable.Run(ctx, "f", returning(func() {})) }},
 		"name":        {"1 to 128 bytes", 1, func(ctx context.Context) { _ = f.step(ctx, "two\nlines") }},
@@ -347,10 +346,23 @@ func TestLimitsAndMisuseMakeADeadLetterThatNamesTheCause(t *testing.T) {
 				_ = durable.Sleep(ctx, "after", time.Minute)
 			}
 		}},
-		"signals":   {"1 to 100", 1, func(ctx context.Context) { _, _, _ = durable.WaitAny[int](ctx, "nothing", 0) }},
-		"stranger":  {"not a child", 1, func(ctx context.Context) { _, _ = durable.Child[int]{}.Result(ctx) }},
-		"key":       {"IdempotencyKey", 1, child(client.Job{IdempotencyKey: "k"})},
-		"recurring": {"one-shot", 1, child(client.Job{Schedule: client.Every(day)})},
+		"reminder": {"durable.WaitAny", 1, func(ctx context.Context) {
+			for range 2 {
+				_, _, _ = durable.Wait[bool](ctx, "approved", -1)
+			}
+		}},
+		"deadline": {"give Wait, WaitAny or First a timeout", 1, func(ctx context.Context) {
+			fill(ctx, 1, 1)
+			ctx, cancel := context.WithTimeout(ctx, time.Hour)
+			defer cancel()
+			_ = awaitReply(ctx)
+		}},
+		"no-branches": {"at least one branch", 1, func(ctx context.Context) { _, _ = durable.Race(ctx, "race") }},
+		"full":        {"2000 entries", 1, func(ctx context.Context) { fill(ctx, 2000, 1) }},
+		"signals":     {"1 to 100", 1, func(ctx context.Context) { _, _, _ = durable.WaitAny[int](ctx, "nothing", 0) }},
+		"stranger":    {"not a child", 1, func(ctx context.Context) { _, _ = durable.Child[int]{}.Result(ctx) }},
+		"key":         {"IdempotencyKey", 1, child(client.Job{IdempotencyKey: "k"})},
+		"recurring":   {"one-shot", 1, child(client.Job{Schedule: client.Every(day)})},
 		"truncated": {"truncated", 2, func(ctx context.Context) {
 			c, _ := durable.Start(ctx, "child", filler, client.MaxResult+1, client.Job{})
 			_, _ = c.Result(ctx)

@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -38,11 +42,16 @@ type fixture struct {
 	events []string
 }
 
-func start(t *testing.T) *fixture {
+func start(t *testing.T, options ...clienttest.Option) *fixture {
+	return startWith(t, client.Job{}, options...)
+}
+
+func startWith(t *testing.T, parent client.Job, options ...clienttest.Option) *fixture {
 	t.Parallel()
-	f := &fixture{Server: clienttest.Start(t), t: t}
+	f := &fixture{Server: clienttest.Start(t, options...), t: t}
 	f.config = client.WorkerConfig{Queues: []string{"default"}, Concurrency: 1, Logger: slog.New(slog.DiscardHandler)}
-	f.must(f.Client().Create(t.Context(), client.Job{ID: "parent"}))
+	parent.ID = "parent"
+	f.must(f.Client().Create(t.Context(), parent))
 	return f
 }
 
@@ -125,4 +134,51 @@ func (f *fixture) expectState(job, want string) (found *carillonv1.Execution) {
 		f.t.Fatalf("%s is %s, want %s: %v", job, state, want, found)
 	}
 	return found
+}
+
+// awaitEnd waits for the parent on the real clock, and returns its execution.
+func (f *fixture) awaitEnd(want string) *carillonv1.Execution {
+	f.t.Helper()
+	f.must(f.Client().WaitJob(f.t.Context(), &carillonv1.WaitJobRequest{Id: "parent"}))
+	return f.expectState("parent", want)
+}
+
+// requeue requeues the parent, which must be a dead letter, and lets it run.
+func (f *fixture) requeue() {
+	f.t.Helper()
+	ids := []string{f.expectState("parent", "DEAD").GetId()}
+	f.must(f.Client().RequeueDeadLetters(f.t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: ids}))
+	f.Advance(time.Hour)
+}
+
+// noteWarnings makes an event of each warning that names a step.
+func (f *fixture) noteWarnings() {
+	f.config.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == "step" {
+			f.note("warning about", a.Value)
+		}
+		return a
+	}}))
+}
+
+// workThrough is like work without children, but calls before with the method of each request. The request fails if that returns an error.
+func (f *fixture) workThrough(before func(method string) error, parent func(context.Context) error) (stop func()) {
+	direct := &http.Transport{DisableKeepAlives: true}
+	c := f.NewClient(client.WithTransport(transportFunc(func(req *http.Request) (*http.Response, error) {
+		if err := before(path.Base(req.URL.Path)); err != nil {
+			return nil, err
+		}
+		return direct.RoundTrip(req)
+	})))
+	worker := client.NewWorker(c, f.config, func(ctx context.Context, _ *client.Execution) ([]byte, error) { return nil, parent(ctx) })
+	ctx, cancel := context.WithCancel(f.t.Context())
+	var running errgroup.Group
+	running.Go(func() error { return worker.Run(ctx) })
+	stop = func() {
+		cancel()
+		f.must(nil, running.Wait())
+	}
+	f.t.Cleanup(stop)
+	f.AwaitWorker(f.config.Queues...)
+	return stop
 }

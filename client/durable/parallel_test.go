@@ -27,17 +27,12 @@ func send(ctx context.Context, f func() error) error {
 
 func failToSend(ctx context.Context) error { return send(ctx, func() error { return io.EOF }) }
 
-// sendAfterSuspension ends a step with f's error after the suspension of another goroutine has cancelled its context.
-func sendAfterSuspension(f func(context.Context) error) func(context.Context) error {
-	return func(ctx context.Context) error {
-		group, ctx := errgroup.WithContext(ctx)
-		_ = send(ctx, func() error {
-			group.Go(func() error { return awaitReply(ctx) })
-			<-ctx.Done()
-			return f(ctx)
-		})
-		return group.Wait()
-	}
+// sendBesideWait fails a step while another goroutine waits. That cancels the group's context, which ends the wait.
+func sendBesideWait(ctx context.Context) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return awaitReply(ctx) })
+	group.Go(func() error { return failToSend(ctx) })
+	return group.Wait()
 }
 
 // besideWait runs a branch after its sibling is suspended, and ignores the error of Parallel.
@@ -58,29 +53,28 @@ func TestOnlyRealErrorsOverrideASuspension(t *testing.T) {
 		attempts uint32
 		handle   func(context.Context) error
 	}{
-		"joined": {"EOF", 5, func(ctx context.Context) error { return errors.Join(failToSend(ctx), awaitReply(ctx)) }},
+		"joined": {"EOF", 2, func(ctx context.Context) error { return errors.Join(failToSend(ctx), awaitReply(ctx)) }},
 		"formatted": {"send: EOF", 1, func(ctx context.Context) error {
 			err, _ := failToSend(ctx), awaitReply(ctx)
 			return client.NonRetryable(fmt.Errorf("send: %v", err))
 		}},
-		"handled":   {"", 1, func(ctx context.Context) error { _ = failToSend(ctx); return fmt.Errorf("wait: %v", awaitReply(ctx)) }},
-		"late":      {"EOF", 5, sendAfterSuspension(func(context.Context) error { return io.EOF })},
-		"cancelled": {"", 1, sendAfterSuspension(context.Context.Err)},
-		"cause":     {"", 1, sendAfterSuspension(context.Cause)},
+		"handled": {"", 1, func(ctx context.Context) error { _ = failToSend(ctx); return fmt.Errorf("wait: %v", awaitReply(ctx)) }},
+		"group":   {"EOF", 2, sendBesideWait},
 
-		"branch-error":   {"EOF", 5, besideWait(failToSend)},
-		"branch-nested":  {"EOF", 5, besideWait(func(ctx context.Context) error { return durable.Parallel(ctx, failToSend) })},
+		"branch-error":   {"EOF", 2, besideWait(failToSend)},
+		"branch-nested":  {"EOF", 2, besideWait(func(ctx context.Context) error { return durable.Parallel(ctx, failToSend) })},
 		"branch-final":   {"EOF", 1, besideWait(func(context.Context) error { return client.NonRetryable(io.EOF) })},
-		"branch-panic":   {"boom", 5, besideWait(func(context.Context) error { panic("boom") })},
-		"branch-exit":    {"Goexit", 5, besideWait(func(context.Context) error { runtime.Goexit(); return nil })},
+		"branch-panic":   {"boom", 2, besideWait(func(context.Context) error { panic("boom") })},
+		"branch-exit":    {"Goexit", 2, besideWait(func(context.Context) error { runtime.Goexit(); return nil })},
 		"branch-handled": {"", 1, besideWait(func(ctx context.Context) error { _ = failToSend(ctx); return nil })},
 		"branch-asleep":  {"", 1, besideWait(func(ctx context.Context) error { _ = durable.Sleep(ctx, "nap", day); return io.EOF })},
 		"branch-must":    {"", 1, besideWait(func(ctx context.Context) error { panic(durable.Sleep(ctx, "nap", day)) })},
 	}
-	f.config.Queues = []string{"cases"}
+	f.config.Queues, f.config.Concurrency = []string{"cases"}, len(cases)
 	f.Work(f.config, func(ctx context.Context, e *client.Execution) ([]byte, error) { return nil, cases[e.JobID].handle(ctx) })
 	for id := range cases {
-		f.must(f.Client().Create(t.Context(), client.Job{ID: id, Queue: "cases"}))
+		retry := &client.RetryPolicy{MaxAttempts: 2}
+		f.must(f.Client().Create(t.Context(), client.Job{ID: id, Queue: "cases", Retry: retry}))
 	}
 	f.Advance(time.Hour)
 	for id, c := range cases {

@@ -54,6 +54,7 @@ func checkJob(job client.Job) error {
 		checkSize("payload", len(job.Payload), maxPayloadBytes), checkSize("fairness_key", len(job.FairnessKey), maxKeyBytes),
 		checkDuration("lease", job.Lease, time.Second), checkDuration("attempt_timeout", job.AttemptTimeout, time.Second),
 		checkDuration("retention", job.Retention, time.Minute), checkDuration("run_timeout", job.RunTimeout, time.Second),
+		checkDuration("cleanup_timeout", job.CleanupTimeout, time.Second),
 		checkDuration("schedule.every.interval", job.Schedule.GetEvery().GetInterval().AsDuration(), time.Second),
 	)
 }

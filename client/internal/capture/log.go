@@ -21,17 +21,28 @@ type Log struct {
 	buffer   attemptlog.Buffer
 	last     uint64
 	isClosed bool
+	isMuted  bool
 }
 
 // NewLog returns an empty log. It calls onUnsent whenever it gets lines while it has none.
 func NewLog(onUnsent func()) *Log { return &Log{onUnsent: onUnsent} }
+
+// SetMuted sets whether new lines are discarded, as they are while a replay repeats an earlier attempt. l may be nil.
+func (l *Log) SetMuted(isMuted bool) {
+	if l == nil {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.isMuted = isMuted
+}
 
 // add appends each line of text, which has no final line break, with the other fields of like. A line that is too long
 // continues in the next.
 func (l *Log) add(like attemptlog.Line, text string) {
 	text = strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", "\uFFFD"), "\uFFFD")
 	l.mu.Lock()
-	if l.isClosed {
+	if l.isClosed || l.isMuted {
 		l.mu.Unlock()
 		return
 	}

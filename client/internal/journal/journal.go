@@ -1,65 +1,116 @@
-// Package journal tracks the durable calls of one attempt. Package durable makes the calls, and the worker of package client
-// provides the Scope and reports the Ending. An Attempt is safe for concurrent use, and a Call belongs to one goroutine.
+// Package journal runs the durable calls of one attempt. Package durable makes the calls, and the worker of package client provides
+// the Scope and reports the Ending.
+//
+// A call blocks its goroutine until the attempt releases its outcome. Outcomes are released one at a time, in the order in which the
+// server finished them, and only when the goroutine that received the previous one is idle again. A replay therefore sees them in the
+// same order as the first run. When no outcome is left and nothing else can continue, the attempt lingers, and is then suspended.
+//
+// An Attempt is safe for concurrent use, and a Call belongs to one goroutine. The attempt's mutex guards all the state in this
+// package, and every change to that state is followed by Attempt.advance.
 package journal
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"slices"
-	"strings"
 	"sync"
-	"unicode"
-	"unicode/utf8"
+	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// The server's limits for Snoozed.awaits and for the name of an entry.
-const (
-	maxAwaits    = 1000
-	maxNameBytes = 128
-)
+var (
+	// ErrSuspended is durable.ErrSuspended.
+	ErrSuspended = errors.New("the execution is suspended")
+	// ErrCancelled is durable.ErrCancelled.
+	ErrCancelled = errors.New("the execution was cancelled, and may clean up")
+	// ErrOldServer is the failure of an attempt that needs more than its server supports.
+	ErrOldServer = errors.New("upgrade the server to 0.5.0")
 
-// ErrSuspended is durable.ErrSuspended.
-var ErrSuspended = errors.New("the execution is suspended")
+	errReturned = errors.New("durable call after the handler has returned")
+)
 
 // ScopeKey is the key of the Scope in a handler's context.
 type ScopeKey struct{}
 
-// Scope connects an attempt to its worker. Load and Record retry transient failures.
+// Scope connects an attempt to its worker. Requests retry transient failures. The methods that do not block are called with the
+// attempt's mutex held.
 type Scope interface {
 	Attempt() *Attempt
-	ExecutionID() string
 	// Interrupted returns why the handler's context has ended, or nil.
 	Interrupted() error
-	Load() (map[string]*carillonv1.JournalEntry, error)
+	// OnHandlerGoroutine reports whether the caller is the goroutine on which the worker called the handler.
+	OnHandlerGoroutine() bool
+	// Load returns the entries, and the status as of which they are complete. The status is nil if the server sent none.
+	Load() ([]*carillonv1.JournalEntry, *carillonv1.JournalStatus, error)
 	// Record adds the lease to item, and returns the stored entry with its value.
-	Record(item *carillonv1.RecordJournalItem) (entry *carillonv1.JournalEntry, isPermanent bool, err error)
+	Record(item *carillonv1.RecordJournalItem) (result *carillonv1.RecordJournalResult, isPermanent bool, err error)
+	// Await adds the lease to req, and calls AwaitJournal.
+	Await(ctx context.Context, req *carillonv1.AwaitJournalRequest) (*carillonv1.AwaitJournalResponse, error)
+	// ConfirmLease returns when the lease is current by the worker's clock, or with an error if the attempt is interrupted first.
+	ConfirmLease() error
+	// Linger returns a context that ends when the attempt must stop lingering, and has a deadline unless it has ended already.
+	Linger() (context.Context, context.CancelFunc)
+	// FailureOf describes a function's error. It returns nil for an error that is not a failure, such as a snooze.
+	FailureOf(err error) *carillonv1.JournalFailure
+	// EndReplay reports that the handler has passed what earlier attempts did.
+	EndReplay()
+	// Warn logs a likely mistake in the handler.
+	Warn(message, step string)
 }
 
-// Ending overrides what a handler returns, unless it is zero. A failure takes precedence over a suspension.
+// Lease is what an attempt needs to know of its lease.
+type Lease struct {
+	ExecutionID string
+	// IsOrdered is whether the server orders outcomes and records failures. Otherwise only sequential calls without policies work.
+	IsOrdered bool
+	// ReceivedOrder is that of the latest suspension.
+	ReceivedOrder uint32
+	// Start is when the attempt began, and Deadline is that of the handler's context, if it has one.
+	Start, Deadline time.Time
+}
+
+// Ending overrides what a handler returns if it has a failure, a replay or names to await, in that order of precedence.
 type Ending struct {
 	Failure     error
 	IsPermanent bool
-	Awaits      []string
-	AwaitsAll   bool
+	// IsReplay is set if a test has ended the attempt; see Attempt.ForceReplays.
+	IsReplay      bool
+	Awaits        []string
+	AwaitsAll     bool
+	ReceivedOrder uint32
 }
 
-// Attempt is the state of an attempt's durable calls. The zero value is ready for use.
+// Attempt is the state of an attempt's durable calls.
 type Attempt struct {
-	load sync.Once
+	scope Scope
+	lease Lease
+	load  sync.Once
 
-	mu      sync.Mutex
-	entries map[string]*carillonv1.JournalEntry
-	used    map[string]bool
-	ending  Ending
-	handler Branch
-	// calls counts the calls in progress, and idle is closed when the last of them ends.
-	calls    int
-	idle     chan struct{}
-	isClosed bool
+	mu         sync.Mutex
+	view       view
+	goroutines goroutines
+	handler    Branch
+	// blocked has the calls whose goroutines are not in the handler's own code, oldest first. The results of those in ready have been
+	// decided, and those in suspended have returned ErrSuspended.
+	blocked, ready, suspended []*Call
+	ending                    Ending
+	order                     orderState
+	waiting                   waitState
+	mistakes                  mistakes
+	// begun counts the calls that have an entry or may add one.
+	begun int
+	// mustReplay is nil except in tests.
+	mustReplay func() bool
+	// tasks counts the calls and polls in progress, and idle is closed when the last of them ends.
+	tasks int
+	idle  chan struct{}
+	// isDraining is set while Wait runs.
+	isClosed, isDraining bool
+}
+
+// NewAttempt returns an attempt that has made no calls.
+func NewAttempt(scope Scope, lease Lease) *Attempt {
+	return &Attempt{scope: scope, lease: lease, view: newView(), goroutines: newGoroutines()}
 }
 
 // Close refuses further calls.
@@ -69,233 +120,66 @@ func (a *Attempt) Close() {
 	a.isClosed = true
 }
 
-// Wait waits for the calls in progress, and returns how the attempt must end, given the handler's error.
+// Wait is called when the handler has returned an error or nil. It abandons the pending waits, waits until the running functions have
+// been recorded, and returns how the attempt must end.
 func (a *Attempt) Wait(returned error) Ending {
 	a.mu.Lock()
-	if idle := a.idle; a.calls > 0 {
+	a.isDraining = true
+	a.advance()
+	if idle := a.idle; a.tasks > 0 {
 		a.mu.Unlock()
 		<-idle
 		a.mu.Lock()
 	}
+	a.isDraining = false
 	end := a.ending
+	end.Awaits, end.AwaitsAll = awaitsOf(a.suspended)
+	end.ReceivedOrder = a.order.received
 	a.mu.Unlock()
-	if end.Failure == nil && len(end.Awaits) > 0 {
+
+	switch {
+	case end.Failure != nil, end.IsReplay:
+	case len(end.Awaits) > 0:
 		end.Failure = a.overriding(&a.handler, returned)
+	case errors.Is(returned, ErrCancelled) && a.functionErrorIn(&a.handler, returned) == nil:
+		end.Failure, end.IsPermanent = returned, true // the cleanup is complete, so another attempt would only repeat it
 	}
 	return end
 }
 
-// admit counts a new call, or returns why it must not begin.
-func (a *Attempt) admit(b *Branch) error {
+// HasRecorded reports whether the attempt has added or finished an entry, which gives the execution a fresh set of attempts.
+func (a *Attempt) HasRecorded() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	switch {
-	case a.ending.Failure != nil:
-		return a.ending.Failure
-	case b.current().isSuspended, a.isClosed && len(a.ending.Awaits) > 0:
-		return ErrSuspended
-	case a.isClosed:
-		return errors.New("durable call after the handler has returned")
-	}
-	if a.calls++; a.calls == 1 {
+	return a.view.hasChanged
+}
+
+func (a *Attempt) beginTask() {
+	a.tasks++
+	if a.tasks == 1 {
 		a.idle = make(chan struct{})
 	}
-	return nil
 }
 
-// Call is a durable call in progress. Its owner must call End.
-type Call struct {
-	scope   Scope
-	attempt *Attempt
-	branch  *Branch
-	// name is empty if the call has no entry of its own.
-	name string
-}
-
-// Begin begins a call. The first one loads the journal.
-func Begin(ctx context.Context) (*Call, error) {
-	scope, ok := ctx.Value(ScopeKey{}).(Scope)
-	if !ok {
-		return nil, errors.New("durable calls need the context of a worker's handler; in a test, use package clienttest")
-	}
-	if outer := Running(ctx); outer != nil {
-		return nil, outer.FailPermanently(errors.New("its function cannot make durable calls; move them into the handler"))
-	}
-	a := scope.Attempt()
-	branch, ok := ctx.Value(branchKey{attempt: a}).(*Branch)
-	if !ok {
-		branch = &a.handler
-	}
-	if err := a.admit(branch); err != nil {
-		return nil, err
-	}
-	c := &Call{scope: scope, attempt: a, branch: branch}
-	a.load.Do(func() {
-		entries, err := scope.Load()
-		if err != nil {
-			_ = c.Fail(fmt.Errorf("load the journal: %w", err))
-		}
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.entries, a.used = entries, map[string]bool{}
-	})
-	if err := scope.Interrupted(); err != nil {
-		_ = c.Fail(err)
-	}
-	a.mu.Lock()
-	err := a.ending.Failure // all the calls that waited for the load share its failure
-	a.mu.Unlock()
-	if err != nil {
-		c.End()
-		return nil, err
-	}
-	return c, nil
-}
-
-// BeginEntry begins the call that owns a name, and returns the name's entry if it has one.
-func BeginEntry(ctx context.Context, name string, kind carillonv1.JournalKind) (*Call, *carillonv1.JournalEntry, error) {
-	c, err := Begin(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	c.name = name
-	a := c.attempt
-	a.mu.Lock()
-	entry, isUsed := a.entries[name], a.used[name]
-	a.used[name] = true
-	a.mu.Unlock()
-	switch {
-	case !isName(name): // the server would refuse it only after the function has run
-		err = fmt.Errorf("the name of a durable step must be 1 to %d bytes of text without control characters", maxNameBytes)
-	case isUsed:
-		err = errors.New("the name was used twice in one attempt; in a loop, add the index to it")
-	case entry != nil && entry.GetKind() != kind:
-		err = fmt.Errorf("it is recorded as a %s, so a %s needs another name", kindName(entry.GetKind()), kindName(kind))
-	default:
-		return c, entry, nil
-	}
-	defer c.End()
-	return nil, nil, c.FailPermanently(err)
-}
-
-func isName(name string) bool {
-	return name != "" && len(name) <= maxNameBytes && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
-}
-
-func kindName(kind carillonv1.JournalKind) string {
-	return strings.ToLower(strings.TrimPrefix(kind.String(), "JOURNAL_KIND_"))
-}
-
-// End ends the call. If it has stored nothing, its name may be used again.
-func (c *Call) End() {
-	a := c.attempt
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.entries[c.name] == nil {
-		delete(a.used, c.name)
-	}
-	if a.calls--; a.calls == 0 {
+func (a *Attempt) endTask() {
+	a.tasks--
+	if a.tasks == 0 {
 		close(a.idle)
 	}
 }
 
-// Fail makes the attempt fail under its retry policy, and returns the error for the handler.
-func (c *Call) Fail(err error) error { return c.fail(err, false) }
-
-// FailPermanently is like Fail, but makes the execution a dead letter.
-func (c *Call) FailPermanently(err error) error { return c.fail(err, true) }
-
-func (c *Call) fail(err error, isPermanent bool) error {
-	if c.name != "" {
-		err = fmt.Errorf("durable step %.200q: %w", c.name, err)
-	}
-	c.attempt.mu.Lock()
-	defer c.attempt.mu.Unlock()
-	if e := &c.attempt.ending; e.Failure == nil || isPermanent && !e.IsPermanent {
+// fail makes the attempt fail. The first failure counts, unless a later one is permanent.
+func (a *Attempt) fail(err error, isPermanent bool) {
+	if e := &a.ending; e.Failure == nil || isPermanent && !e.IsPermanent {
 		e.Failure, e.IsPermanent = err, isPermanent
 	}
-	return err
+	a.scope.EndReplay()
 }
 
-// Record stores item under the call's name.
-func (c *Call) Record(item *carillonv1.RecordJournalItem) (*carillonv1.JournalEntry, error) {
-	item.Name = c.name
-	entry, isPermanent, err := c.scope.Record(item)
-	if err != nil {
-		return nil, c.fail(err, isPermanent)
+// halt returns the error of all calls once the end of the attempt is decided, and nil before.
+func (a *Attempt) halt() error {
+	if a.ending.Failure == nil && a.ending.IsReplay {
+		return ErrSuspended
 	}
-	c.attempt.mu.Lock()
-	defer c.attempt.mu.Unlock()
-	c.attempt.entries[c.name] = entry
-	return entry, nil
-}
-
-// Await returns the finished entry of a sleep or a wait, or suspends the attempt. The server finishes a pending entry only when
-// it is recorded again.
-func (c *Call) Await(loaded *carillonv1.JournalEntry, item *carillonv1.RecordJournalItem) (*carillonv1.JournalEntry, error) {
-	if loaded != nil && !isPending(loaded) {
-		return loaded, nil
-	}
-	entry, err := c.Record(item)
-	if err != nil || !isPending(entry) {
-		return entry, err
-	}
-	c.attempt.mu.Lock()
-	defer c.attempt.mu.Unlock()
-	// The name goes first, so that a long list of children cannot displace a deadline.
-	e := &c.attempt.ending
-	e.Awaits, e.AwaitsAll = append([]string{c.name}, e.Awaits[:min(len(e.Awaits), maxAwaits-1)]...), false
-	c.branch.current().isSuspended = true
-	return nil, ErrSuspended
-}
-
-// AwaitChildren returns the entries of children if all have ended, or suspends the attempt.
-func (c *Call) AwaitChildren(names []string) ([]*carillonv1.JournalEntry, error) {
-	a := c.attempt
-	entries := make([]*carillonv1.JournalEntry, len(names))
-	for i, name := range names {
-		a.mu.Lock()
-		entries[i] = a.entries[name]
-		a.mu.Unlock()
-		if entries[i].GetKind() != carillonv1.JournalKind_JOURNAL_KIND_CHILD {
-			return nil, c.FailPermanently(fmt.Errorf("%q is not a child of this execution", name))
-		}
-	}
-	if !slices.ContainsFunc(entries, isPending) {
-		return entries, nil
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	e := &a.ending
-	e.AwaitsAll = len(e.Awaits) == 0 && len(names) > 1
-	for i, name := range names {
-		if isPending(entries[i]) && len(e.Awaits) < maxAwaits && !slices.Contains(e.Awaits, name) {
-			e.Awaits = append(e.Awaits, name)
-		}
-	}
-	c.branch.current().isSuspended = true
-	return nil, ErrSuspended
-}
-
-func isPending(entry *carillonv1.JournalEntry) bool {
-	return entry.GetState() == carillonv1.JournalState_JOURNAL_STATE_PENDING
-}
-
-type runningKey struct{}
-
-// Enter returns the context for the call's function.
-func (c *Call) Enter(ctx context.Context) context.Context {
-	return context.WithValue(ctx, runningKey{}, c)
-}
-
-// Running returns the call whose function ctx belongs to, or nil.
-func Running(ctx context.Context) *Call {
-	c, _ := ctx.Value(runningKey{}).(*Call)
-	return c
-}
-
-// Key returns the idempotency key of the call's function. Users store it and all SDKs derive it alike, so it must not change.
-func (c *Call) Key() string {
-	sum := sha256.Sum256([]byte(c.scope.ExecutionID() + "\x00" + c.name))
-	return fmt.Sprintf("step:%x", sum[:16])
+	return a.ending.Failure
 }

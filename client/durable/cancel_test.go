@@ -1,0 +1,81 @@
+package durable_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/client/durable"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+func (f *fixture) cancel() {
+	f.t.Helper()
+	for e, err := range f.Client().ListExecutions(f.t.Context(), &carillonv1.ListExecutionsRequest{JobId: "parent"}) {
+		f.must(e, err)
+		f.must(f.Client().CancelExecution(f.t.Context(), &carillonv1.CancelExecutionRequest{Id: e.GetId()}))
+	}
+}
+
+func TestACancellationInterruptsEveryWaitAndAllowsACleanup(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	refunds := 0
+	f.work(func(ctx context.Context) error {
+		child, _ := durable.Start(ctx, "child", square, 2, client.Job{Schedule: client.After(9 * day)})
+		interrupted := 0
+		count := func(wait func(context.Context) error) func(context.Context) error {
+			return func(ctx context.Context) error {
+				err := wait(ctx)
+				if errors.Is(err, durable.ErrCancelled) {
+					interrupted++
+				}
+				return err
+			}
+		}
+		err := durable.Parallel(ctx, count(awaitReply), count(sleeping("nap", 2*time.Hour)),
+			count(func(ctx context.Context) error { return errorOf(child.Result(ctx)) }),
+			count(func(ctx context.Context) error {
+				return f.ship(ctx, durable.Policy{InitialBackoff: 2 * time.Hour}, io.EOF)
+			}))
+		if !errors.Is(err, durable.ErrCancelled) {
+			return err
+		}
+		_ = durable.Sleep(ctx, "cool off", 3*time.Hour)
+		return errors.Join(err, errorOf(durable.Run(ctx, "refund", func(context.Context) (int, error) {
+			f.note("refund after", interrupted)
+			refunds++
+			if refunds == 1 {
+				return 0, io.EOF
+			}
+			return 0, nil
+		})))
+	})
+	f.Advance(time.Hour)
+	f.cancel()
+	f.Advance(4 * time.Hour)
+	f.expectEvents("ship at 0s", "refund after 4", "refund after 4")
+	f.expectState("parent", "CANCELLED")
+}
+
+func TestACancellationDuringAFunctionIsReturnedByTheNextCall(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	f.config.Middleware = []client.Middleware{clienttest.ForceReplays(t)}
+	f.work(func(ctx context.Context) error {
+		_ = f.step(ctx, "reserve")
+		_, charged := durable.Run(ctx, "charge", func(context.Context) (int, error) {
+			f.cancel()
+			return 1, nil
+		})
+		shipped := f.step(ctx, "ship")
+		_ = f.step(ctx, fmt.Sprint("refund ", charged, " ", errors.Is(shipped, durable.ErrCancelled)))
+		return shipped
+	})
+	f.Advance(time.Hour)
+	f.expectEvents("reserve", "refund <nil> true")
+	f.expectState("parent", "CANCELLED")
+}

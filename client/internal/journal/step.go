@@ -1,0 +1,226 @@
+package journal
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// Step is the function of a durable step.
+type Step struct {
+	// Policy returns nil for a step without one. It is called only if the function must be.
+	Policy func() (*carillonv1.StepPolicy, error)
+	Call   func(context.Context) error
+	// Encode returns the result of a call that has succeeded.
+	Encode func() ([]byte, error)
+}
+
+// RecordedError is the cause of an error that every replay returns too.
+type RecordedError struct {
+	Message string
+	// Step is empty unless the error is the failure of a step.
+	Step string
+}
+
+func (e *RecordedError) Error() string { return e.Message }
+
+func isRecorded(err error) bool {
+	return errors.As(err, new(*RecordedError)) || errors.Is(err, ErrCancelled)
+}
+
+// Run returns the finished entry of a step, and calls its function as often as that takes.
+func (c *Call) Run(step Step) (*carillonv1.JournalEntry, error) {
+	mustCall, err := c.prepare()
+	if err != nil {
+		return nil, err
+	}
+	for ; ; mustCall = true {
+		if mustCall {
+			if err := c.callOnce(step); err != nil {
+				return nil, err
+			}
+		}
+		entry, err := c.outcome()
+		if entry.GetState() == carillonv1.JournalState_JOURNAL_STATE_FAILED {
+			c.noteFailure()
+		}
+		if !isPending(entry) {
+			return entry, err
+		}
+	}
+}
+
+// callOnce calls the function and records its outcome. It returns an error only if it has recorded nothing.
+func (c *Call) callOnce(step Step) error {
+	policy, err := step.Policy()
+	if err != nil {
+		return c.FailPermanently(err)
+	}
+	previous, isOrdered := c.entry(), c.attempt.lease.IsOrdered
+	if policy == nil {
+		policy = previous.GetPolicy() // a deployment has removed it
+	}
+	if policy != nil && !isOrdered {
+		return c.Fail(fmt.Errorf("to give a step a policy, %w", ErrOldServer))
+	}
+	if c.ctx.Err() != nil {
+		return c.contextError(policy)
+	}
+	if err := c.reserveRoom(); err != nil {
+		return err
+	}
+	if err := c.attempt.scope.ConfirmLease(); err != nil {
+		return c.Fail(err)
+	}
+
+	began := time.Now()
+	timedOut, err := c.invoke(step, policy)
+	runTime := durationpb.New(time.Since(began))
+	item := &carillonv1.RecordJournalItem{HadRoom: true}
+	switch {
+	case err == nil:
+		result, err := step.Encode()
+		if err != nil {
+			return c.FailPermanently(err)
+		}
+		item.Entry = &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: result, Policy: policy, RunTime: runTime}}
+	case policy == nil:
+		c.NoteError(err)
+		c.noteUnrecordedFailure()
+		return err
+	case c.ctx.Err() != nil:
+		return c.contextError(policy)
+	default:
+		failure := c.attempt.scope.FailureOf(err)
+		if failure == nil {
+			return c.Fail(err) // the handler must not compensate for a snooze
+		}
+		failure.Attempt, failure.Policy, failure.RunTime, failure.TimedOut = previous.GetFailures()+1, policy, runTime, timedOut
+		item.Entry = &carillonv1.RecordJournalItem_Failure{Failure: failure}
+	}
+	return c.write(item)
+}
+
+// contextError returns the error of a call whose context has ended. That is not a failure of the step, so the handler may act on it
+// only if it has cancelled the context itself.
+func (c *Call) contextError(policy *carillonv1.StepPolicy) error {
+	err := context.Cause(c.ctx)
+	if policy != nil && (c.attempt.scope.Interrupted() != nil || !errors.Is(c.ctx.Err(), context.Canceled)) {
+		return c.Fail(err)
+	}
+	return err
+}
+
+// reserveRoom moves the call to the phase running once its outcome is certain to fit into the journal.
+func (c *Call) reserveRoom() error {
+	a := c.attempt
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for {
+		if err := c.halted(); err != nil {
+			return err
+		}
+		adding := 0
+		for _, other := range a.blocked {
+			if other.isBusy() && other.own.entry == nil {
+				adding++
+			}
+		}
+		var err error
+		switch {
+		case a.view.freeBytes <= 0:
+			err = fmt.Errorf("it was not run, because the journal has reached its limit of %d bytes", maxBytes)
+		case c.own.entry != nil || a.view.freeEntries > adding:
+			c.enter(running)
+			a.scope.EndReplay()
+			a.advance()
+			return nil
+		case adding == 0:
+			err = fmt.Errorf("it was not run, because the journal has reached its limit of %d entries", maxEntries)
+		default: // some of the others may fail, or may have been counted by the server already
+			c.enter(awaitingRoom)
+			if err := c.block(); err != nil {
+				return err
+			}
+			continue
+		}
+		err = c.named(err)
+		a.fail(err, true)
+		a.advance()
+		return err
+	}
+}
+
+// invoke calls the function. With a policy, it applies the timeout and treats a panic as an error.
+func (c *Call) invoke(step Step, policy *carillonv1.StepPolicy) (timedOut bool, err error) {
+	ctx := context.WithValue(c.ctx, runningKey{}, c)
+	outer := c.goroutine.call
+	c.goroutine.call = c
+	defer func() { c.goroutine.call = outer }()
+	if policy == nil {
+		return false, step.Call(ctx)
+	}
+	if policy.Timeout != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, policy.Timeout.AsDuration())
+		defer cancel()
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+	}()
+	err = step.Call(ctx)
+	deadline, _ := ctx.Deadline() // a function that passes it on may return just before the context expires
+	return policy.Timeout != nil && !time.Now().Before(deadline), err
+}
+
+// noteFailure remembers when the handler received the recorded failure of its step.
+func (c *Call) noteFailure() {
+	a := c.attempt
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c.own.failedAfter = a.begun
+}
+
+// FailedStep returns the step whose recorded failure is the cause of err, if a requeue may call its function again. It may not if the
+// handler has begun anything since it received the failure, because that may have compensated for it.
+func (a *Attempt) FailedStep(err error) string {
+	cause, ok := errors.AsType[*RecordedError](err)
+	if !ok {
+		return ""
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	failed := a.view.records[cause.Step]
+	if failed == nil || failed.failedAfter != a.begun {
+		return ""
+	}
+	for _, r := range a.view.records {
+		if !r.isRequested && r.entry.GetPosition() > failed.entry.GetFinishOrder() {
+			return "" // an earlier version of the handler went on
+		}
+	}
+	return cause.Step
+}
+
+type runningKey struct{}
+
+// Running returns the call whose function ctx belongs to, or nil.
+func Running(ctx context.Context) *Call {
+	c, _ := ctx.Value(runningKey{}).(*Call)
+	return c
+}
+
+// Key returns the idempotency key of the call's function. Users store it and all SDKs derive it alike, so it must not change.
+func (c *Call) Key() string {
+	sum := sha256.Sum256([]byte(c.attempt.lease.ExecutionID + "\x00" + c.name))
+	return fmt.Sprintf("step:%x", sum[:16])
+}

@@ -1,0 +1,152 @@
+package journal
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// The server's limits for a journal.
+const (
+	maxEntries = 2000
+	maxBytes   = 8 << 20
+)
+
+// record is what an attempt knows about one name.
+type record struct {
+	name string
+	// entry is nil until the name is stored.
+	entry *carillonv1.JournalEntry
+	// pendingAt is an order up to which the entry is known not to have finished.
+	pendingAt uint32
+	// isOverdue is set for a loaded sleep or wait that may have ended. The server finishes one only when it is asked for it.
+	isOverdue bool
+	// isRequested is set once the handler has used the name, and isTaken while it must not use it again.
+	isRequested, isTaken bool
+	// failedAfter is the value of Attempt.begun when the handler received the failure of the step.
+	failedAfter int
+	// poll is the latest poll that named the entry.
+	poll *poll
+}
+
+func (r *record) isFinished() bool { return r.entry != nil && !isPending(r.entry) }
+
+func isPending(entry *carillonv1.JournalEntry) bool {
+	return entry.GetState() == carillonv1.JournalState_JOURNAL_STATE_PENDING
+}
+
+// view is an attempt's copy of its journal.
+type view struct {
+	records      map[string]*record
+	cancellation *carillonv1.JournalEntry
+	// seen has the positions and finish orders of the known entries. The server gives out each number once, so an entry that is not
+	// known to have finished did not take any of these.
+	seen map[uint32]bool
+	// lastOrder is the highest that the server has reported, and loadedOrder is the one that it reported with the loaded entries.
+	lastOrder, loadedOrder uint32
+	// unrequested has the loaded outcomes that the handler is still expected to request, earliest first.
+	unrequested            []*record
+	freeEntries, freeBytes int
+	// serverTime is the server's clock at readAt.
+	serverTime, readAt time.Time
+	// hasChanged is set once the attempt has added or finished an entry.
+	hasChanged bool
+}
+
+func newView() view {
+	return view{records: map[string]*record{}, seen: map[uint32]bool{}, freeEntries: maxEntries, freeBytes: maxBytes}
+}
+
+func (v *view) record(name string) *record {
+	r := v.records[name]
+	if r == nil {
+		r = &record{name: name}
+		v.records[name] = r
+	}
+	return r
+}
+
+func (v *view) load(entries []*carillonv1.JournalEntry, status *carillonv1.JournalStatus) {
+	v.loadedOrder = status.GetLastOrder()
+	for _, entry := range entries {
+		kind := entry.GetKind()
+		if kind == carillonv1.JournalKind_JOURNAL_KIND_CANCELLATION {
+			continue // the status has it too
+		}
+		r := v.add(entry)
+		r.pendingAt = v.loadedOrder
+		r.isOverdue = isPending(entry) && (kind == carillonv1.JournalKind_JOURNAL_KIND_SLEEP || kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT)
+		if firstOrder(entry) > 0 {
+			v.unrequested = append(v.unrequested, r)
+		}
+	}
+	slices.SortFunc(v.unrequested, func(a, b *record) int { return cmp.Compare(firstOrder(a.entry), firstOrder(b.entry)) })
+	v.update(status)
+}
+
+// firstOrder returns the order of the outcome of the call that owns an entry's name, or 0 if it has none yet.
+func firstOrder(entry *carillonv1.JournalEntry) uint32 {
+	if entry.GetKind() == carillonv1.JournalKind_JOURNAL_KIND_CHILD {
+		return entry.GetPosition()
+	}
+	return entry.GetFinishOrder()
+}
+
+// add stores an entry from a response. Responses may overtake each other, so a finished entry is never replaced.
+func (v *view) add(entry *carillonv1.JournalEntry) *record {
+	r := v.record(entry.GetName())
+	if r.entry == nil { // an estimate for servers that send no status
+		v.freeEntries--
+		v.freeBytes -= len(entry.GetName()) + len(entry.GetResult())
+	}
+	if !r.isFinished() {
+		r.entry = entry
+	}
+	v.seen[entry.GetPosition()], v.seen[entry.GetFinishOrder()] = true, true
+	return r
+}
+
+// update applies the status of a response, after its entries.
+func (v *view) update(status *carillonv1.JournalStatus) {
+	if status == nil {
+		return
+	}
+	if c := status.GetCancellation(); c != nil {
+		v.cancellation, v.seen[c.GetPosition()] = c, true
+	}
+	if status.GetLastOrder() >= v.lastOrder {
+		v.lastOrder = status.GetLastOrder()
+		v.freeEntries, v.freeBytes = int(status.GetFreeEntries()), int(status.GetFreeBytes())
+		v.serverTime, v.readAt = status.GetTime().AsTime(), time.Now()
+	}
+}
+
+// isKnownBefore reports whether the attempt would know if r had finished before the given order.
+func (v *view) isKnownBefore(r *record, order uint32) bool {
+	for r.pendingAt+1 < order && v.seen[r.pendingAt+1] {
+		r.pendingAt++
+	}
+	return r.pendingAt+1 >= order || r.isFinished()
+}
+
+// hasUnrequestedBefore reports whether a loaded outcome precedes the given order and has not been requested.
+func (v *view) hasUnrequestedBefore(order uint32) bool {
+	for len(v.unrequested) > 0 && v.unrequested[0].isRequested {
+		v.unrequested = v.unrequested[1:]
+	}
+	return len(v.unrequested) > 0 && firstOrder(v.unrequested[0].entry) < order
+}
+
+// skipBefore stops expecting requests for the outcomes that precede the given order.
+func (v *view) skipBefore(order uint32) {
+	for v.hasUnrequestedBefore(order) {
+		v.unrequested = v.unrequested[1:]
+	}
+}
+
+// untilDeadline returns the time left until an entry's deadline, on the server's clock.
+func (v *view) untilDeadline(entry *carillonv1.JournalEntry) time.Duration {
+	return entry.GetDeadline().AsTime().Sub(v.serverTime.Add(time.Since(v.readAt)))
+}

@@ -19,7 +19,7 @@ type executionView struct {
 	Status                 badge
 	Origin, RunTime, Delay string
 	StepLabel              string
-	// Explanations say what keeps a pending execution from starting.
+	// Explanations say what keeps a pending execution from starting, or what its handler waits for.
 	Explanations []explanation
 	// AttemptRows are newest first. OmittedAttempts counts those that the server no longer keeps.
 	AttemptRows     []attemptRow
@@ -32,7 +32,7 @@ type executionView struct {
 	Graph *stepGraph
 	// Repair is set for a dead letter that the visitor may requeue.
 	Repair *repairView
-	// CanSkipCleanup is set for a run that is being cancelled, and has unfinished cleanup steps.
+	// CanSkipCleanup is set while a handler cleans up, and for a run that is being cancelled and has unfinished cleanup steps.
 	CanSkipCleanup bool
 
 	Protection                               protection
@@ -95,8 +95,10 @@ func executionPage(r *request) error {
 		CanRetry:        canWrite && e.State == v1.ExecutionState_EXECUTION_STATE_RETRYING && e.Suspension == nil,
 		CanRequeue:      r.can(access.Operate, e.Tenant, e.Queue) && e.State == v1.ExecutionState_EXECUTION_STATE_DEAD && !isStep(e),
 	}
-	page.CanCancel, page.CanStopBackfill = canWrite && page.IsUnfinished && !e.CancelRequested, canWrite && page.IsUnfinished && page.IsBackfill
-	if page.IsUnfinished && e.State != v1.ExecutionState_EXECUTION_STATE_LEASED {
+	page.CanCancel = canWrite && page.IsUnfinished && !e.CancelRequested
+	page.CanSkipCleanup = canWrite && e.CleanupDeadline != nil
+	page.CanStopBackfill = canWrite && page.IsUnfinished && page.IsBackfill
+	if page.IsUnfinished && (e.State != v1.ExecutionState_EXECUTION_STATE_LEASED || e.HasJournal) {
 		page.Explanations = r.explain(e.JobId, e.Id)
 	}
 	if isRun(e) {
@@ -111,6 +113,9 @@ func executionPage(r *request) error {
 		page.LastError = errorText{ID: "cancel-reason", Text: e.Error, protection: page.Protection}
 	}
 	page.AttemptRows, page.Journal = attemptRows(e, page.Protection), loadJournal(r, e)
+	if page.Journal.onlyAwaitsRetries() && e.CleanupDeadline == nil {
+		page.Status = badge{Label: "Retrying a step", Tone: "warn"}
+	}
 	if page.Logs, err = logsOf(r, e, page.Protection); err != nil {
 		return err
 	}
@@ -145,7 +150,7 @@ func cancelExecution(r *request) error {
 	if skipsCleanup && !r.isConfirmed() {
 		return r.confirm(confirmation{
 			Title: "Skip the cleanup of this run?", Button: "Skip the cleanup", IsDestructive: true,
-			Text: []string{"Its cleanup steps are cancelled too. You may have to do their work by hand."},
+			Text: []string{"Its remaining cleanup steps do not run. You may have to do their work by hand."},
 		})
 	}
 	if !r.isConfirmed() {
@@ -168,6 +173,9 @@ func cancelExecution(r *request) error {
 	if err != nil {
 		return err
 	}
+	if res.Execution.CleanupDeadline != nil {
+		return r.done(r.executionAddress(), "The execution ends when its handler has cleaned up.")
+	}
 	switch res.Execution.State {
 	case v1.ExecutionState_EXECUTION_STATE_RUNNING:
 		return r.done(r.executionAddress(), "The run ends when its running steps have stopped.")
@@ -185,7 +193,7 @@ func cancelEffect(e *v1.Execution) string {
 	case isStep(e):
 		return effect + " Its step fails, so its workflow run becomes a dead letter."
 	case e.HasJournal:
-		return effect + " Any unfinished children are cancelled too."
+		return effect + " Any unfinished children are cancelled too. If the job has a cleanup timeout, its handler may clean up first."
 	}
 	return effect
 }

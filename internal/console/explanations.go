@@ -38,9 +38,10 @@ func (e explanation) IsSuspension() bool {
 	return e.Reason == v1.Reason_REASON_SLEEPING || e.Reason == v1.Reason_REASON_SIGNAL || e.Reason == v1.Reason_REASON_CHILDREN
 }
 
-// setbacks are the past outcomes that are worth a notice.
+// setbacks are the reasons that block nothing, but are worth a notice. A step's recorded failure is left to the timeline of the journal.
 var setbacks = map[v1.Reason]bool{
 	v1.Reason_REASON_DEAD_LETTER: true, v1.Reason_REASON_EXPIRED: true, v1.Reason_REASON_MISSED: true, v1.Reason_REASON_OVERLAP: true,
+	v1.Reason_REASON_STEP_RETRY: true, v1.Reason_REASON_CLEANING_UP: true,
 }
 
 // subjectAddress returns the page of a queue, a tenant or a pause rule.

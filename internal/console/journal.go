@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	"github.com/carillon-scheduler/carillon/internal/statename"
@@ -12,12 +14,8 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-const (
-	// journalPageField has the page token of a journal. A job's page uses pageTokenField for its timeline.
-	journalPageField = "journal"
-	// maxShownEntryText limits the characters that the table shows of a value. The rest can be downloaded.
-	maxShownEntryText = 300
-)
+// journalPageField has the page token of a journal. A job's page uses pageTokenField for its timeline.
+const journalPageField = "journal"
 
 // journalView is the data of the parts in parts-journal.html: one page of an execution's journal.
 type journalView struct {
@@ -28,16 +26,12 @@ type journalView struct {
 	// Forgettable names the rows that a requeue can remove.
 	Forgettable []string
 	CanSignal   bool
+	// AwaitedSignals are those of the suspension, and of the awaited rows.
+	AwaitedSignals []string
+	// Span is the length of time that the bars of the rows share. It is empty if they have none.
+	Span string
 	// Problem is set if the entries could not be read.
 	Problem *problem
-}
-
-type journalRow struct {
-	*v1.JournalEntry
-	// ID is the id of the element with the value. It changes when the value may have changed.
-	ID                      string
-	Detail, Value, Download string
-	protection
 }
 
 // loadJournal returns nil if e is nil or has no journal.
@@ -50,7 +44,7 @@ func loadJournal(r *request, e *v1.Execution) *journalView {
 	acceptsSignals := e.State < v1.ExecutionState_EXECUTION_STATE_SUCCEEDED || e.State == v1.ExecutionState_EXECUTION_STATE_DEAD
 	j := &journalView{
 		Execution: e, Total: res.GetTotalEntries(), PendingChildren: res.GetPendingChildren(), Problem: problemOf(err),
-		CanSignal: acceptsSignals && r.can(access.Write, e.Tenant, e.Queue),
+		CanSignal: acceptsSignals && r.can(access.Write, e.Tenant, e.Queue), AwaitedSignals: slices.Clone(e.Suspension.GetSignals()),
 	}
 	if token != "" {
 		j.Pager.First = r.here(journalPageField, "") + "#journal"
@@ -58,29 +52,37 @@ func loadJournal(r *request, e *v1.Execution) *journalView {
 	if next := res.GetNextPageToken(); next != "" {
 		j.Pager.Next = r.here(journalPageField, next) + "#journal"
 	}
+	var cancellation *v1.JournalEntry
+	if i := slices.IndexFunc(res.GetEntries(), isCancellation); i >= 0 {
+		cancellation = res.Entries[i]
+	}
 	for _, entry := range res.GetEntries() {
-		j.Rows = append(j.Rows, newJournalRow(r, e, entry))
+		row := newJournalRow(r, e, entry, cancellation)
+		j.Rows = append(j.Rows, row)
 		isPendingChild := entry.ChildJobId != "" && entry.State == v1.JournalState_JOURNAL_STATE_PENDING
-		if entry.Kind != v1.JournalKind_JOURNAL_KIND_SIGNAL && !isPendingChild {
+		if entry.Kind != v1.JournalKind_JOURNAL_KIND_SIGNAL && !isCancellation(entry) && !isPendingChild {
 			j.Forgettable = append(j.Forgettable, entry.Name)
 		}
+		if row.IsAwaited {
+			j.AwaitedSignals = append(j.AwaitedSignals, entry.Signals...)
+		}
 	}
+	slices.Sort(j.AwaitedSignals)
+	j.AwaitedSignals = slices.Compact(j.AwaitedSignals)
+	j.Span = placeBars(j.Rows)
 	return j
 }
 
-func newJournalRow(r *request, e *v1.Execution, entry *v1.JournalEntry) journalRow {
-	mayHaveValue := entry.Kind != v1.JournalKind_JOURNAL_KIND_SLEEP && entry.State != v1.JournalState_JOURNAL_STATE_PENDING
-	row := journalRow{
-		JournalEntry: entry, ID: fmt.Sprintf("entry-%d-%d-%d", e.RequeuesTotal, entry.Position, entry.State), Detail: statename.EntryDetail(entry),
-		protection: r.protectionOf(entry.Redacted && mayHaveValue, e.Tenant, e.Queue),
+// onlyAwaitsRetries reports whether the execution is suspended only until a step is retried, which Execution does not tell from a
+// sleep. j may be nil.
+func (j *journalView) onlyAwaitsRetries() bool {
+	if j == nil {
+		return false
 	}
-	if isPlainText(entry.Result) {
-		row.Value = truncate(maxShownEntryText, string(entry.Result))
-	}
-	if row.Value != string(entry.Result) {
-		row.Download = r.link("journal-download", "id", e.Id, journalPageField, r.value(journalPageField), "position", fmt.Sprint(entry.Position))
-	}
-	return row
+	s := j.Execution.Suspension
+	return s != nil && len(s.Signals) == 0 && s.Children == 0 && slices.ContainsFunc(j.Rows, func(row journalRow) bool {
+		return statename.IsRetryingStep(row.JournalEntry) && proto.Equal(row.Deadline, s.Deadline)
+	})
 }
 
 // downloadJournalValue sends the value of a journal entry as a file.

@@ -81,6 +81,8 @@ func occurrenceOutcome(o *v1.Occurrence, now time.Time) badge {
 func executionOutcome(e *v1.Execution) badge {
 	out := executionState(e)
 	switch {
+	case e.CleanupDeadline != nil:
+		return badge{"Cleaning up", "warn", "It was cancelled. Its handler may run further durable steps, and then it ends as cancelled."}
 	case e.State == v1.ExecutionState_EXECUTION_STATE_LEASED && e.CancelRequested:
 		return badge{out.Label + ", cancel requested", "warn", "Its worker learns that it was cancelled with its next heartbeat, and there will be no further attempt."}
 	case e.State == v1.ExecutionState_EXECUTION_STATE_RUNNING && e.CancelRequested:

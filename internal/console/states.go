@@ -34,6 +34,10 @@ func badgeOf(e protoreflect.Enum) badge {
 	if word == "unspecified" {
 		return badge{}
 	}
+	return badgeOfWord(word)
+}
+
+func badgeOfWord(word string) badge {
 	return badge{Label: labelOf(word), Tone: cmp.Or(tones[word], "neutral")}
 }
 

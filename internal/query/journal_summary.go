@@ -23,6 +23,12 @@ type JournalSummary struct {
 	FailedChildren []FailedChild
 	// UnreceivedSignals names the signals that no wait has received.
 	UnreceivedSignals []string
+	// Pending has the entries that have not finished, except those that a cancellation has interrupted.
+	Pending []*storagev1.JournalEntry
+	// FailedSteps has the functions whose failure is recorded.
+	FailedSteps []*storagev1.JournalEntry
+	// LastOutcome is the highest finish order of an entry other than a signal.
+	LastOutcome uint32
 }
 
 // FailedChild is a child whose recorded outcome is a failure or a cancellation.
@@ -35,8 +41,7 @@ type FailedChild struct {
 func (s *Situation) readJournals(r fsm.Reader) {
 	s.Journals = map[*storagev1.Execution]JournalSummary{}
 	for _, e := range slices.Concat(s.Finished, s.Pending) {
-		isRelevant := e.Suspension != nil || e.HasJournal && e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD
-		if isRelevant && len(s.Journals) < maxSummarizedJournals {
+		if e.HasJournal && len(s.Journals) < maxSummarizedJournals {
 			s.Journals[e] = summarizeJournal(r, e)
 		}
 	}
@@ -46,9 +51,18 @@ func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
 	received := map[string]bool{}
 	for _, entry := range fsm.ReadJournal(r, e) {
 		hasFailed := entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED || entry.State == storagev1.JournalState_JOURNAL_STATE_CANCELLED
-		switch {
-		case entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL:
+		if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL {
 			s.UnreceivedSignals = append(s.UnreceivedSignals, entry.Name)
+			continue
+		}
+		s.LastOutcome = max(s.LastOutcome, entry.FinishOrder)
+		switch {
+		case entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION:
+			s.Pending = nil
+		case entry.State == storagev1.JournalState_JOURNAL_STATE_PENDING:
+			s.Pending = append(s.Pending, entry)
+		case hasFailed && entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN:
+			s.FailedSteps = append(s.FailedSteps, entry)
 		case entry.ReceivedSignal != "":
 			received[entry.ReceivedSignal] = true
 		case hasFailed && e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD:

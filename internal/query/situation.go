@@ -39,7 +39,7 @@ type Situation struct {
 	Workflows map[*storagev1.Execution]fsm.RunView
 	// Outdated lists, for each dead letter in CurrentRuns, the settings that its job has changed since.
 	Outdated map[*storagev1.Execution][]string
-	// Journals covers the first few dead letters and suspended executions in CurrentRuns.
+	// Journals covers the first few executions in CurrentRuns that have a journal.
 	Journals map[*storagev1.Execution]JournalSummary
 	// Head is the job that the job's execution is blocked by, if any.
 	Head fsm.OneShot

@@ -1,8 +1,9 @@
 package executions
 
 import (
-	"cmp"
 	"context"
+	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -18,7 +19,10 @@ func journalCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "journal", Usage: "Show an execution's durable steps, sleeps, waits, children and signals", ArgsUsage: "ID",
 		Description: "Prints the entries, the oldest first. The table has the start of each value, and JSON output has all of it in\n" +
-			"base64. Values and errors need permission to read payloads.",
+			"base64. Values and errors need permission to read payloads.\n\n" +
+			"A step with a policy shows how many of its attempts it has used, and its latest error. TOOK is the duration of its\n" +
+			"latest attempt. DEADLINE is when a step is retried, a sleep ends, a wait times out, or the cleanup after a\n" +
+			"cancellation must end.",
 		Examples: `# See how far an order is; 'executions list --job order-42' prints the ID.
 			carillon executions journal "$EXECUTION_ID"`,
 		Flags:  []flags.Flag{flags.Limit},
@@ -28,18 +32,23 @@ func journalCommand() *cmd.Command {
 
 func showJournal(ctx context.Context, c *cmd.Call) error {
 	entries := c.Client.GetJournal(ctx, &carillonv1.GetJournalRequest{Id: c.Args().First(), PageSize: c.PageSize()})
-	header := []string{"NAME", "KIND", "STATE", "ADDED", "FINISHED", "DEADLINE", "DETAIL", "VALUE", "ERROR"}
-	return cmd.List(c, "entries", entries, header, func(entry *carillonv1.JournalEntry) []string {
-		added, value := entry.CreateTime, cell.Data(entry.Result)
-		if entry.Redacted {
-			value = cell.Hidden
-		}
-		return []string{
-			entry.Name, statename.Of(entry.Kind), statename.Of(entry.State),
-			cell.Time(added), cell.TimeOnDay(added, entry.FinishTime), cell.TimeOnDay(added, entry.Deadline),
-			cmp.Or(entry.ChildJobId, statename.EntryDetail(entry), "-"), value, cell.Error(entry.Error, entry.Redacted),
-		}
-	})
+	header := []string{"NAME", "KIND", "STATE", "ATTEMPTS", "TOOK", "ADDED", "FINISHED", "DEADLINE", "DETAIL", "VALUE", "ERROR"}
+	return cmd.List(c, "entries", entries, header, journalRow)
+}
+
+func journalRow(entry *carillonv1.JournalEntry) []string {
+	added, value := entry.CreateTime, cell.Data(entry.Result)
+	if entry.Redacted {
+		value = cell.Hidden
+	}
+	details := []string{entry.ChildJobId, statename.EntryDetail(entry), statename.StepPolicy(entry.Policy, cell.Rounded)}
+	details = slices.DeleteFunc(details, func(text string) bool { return text == "" })
+	return []string{
+		cell.OrDash(entry.Name), statename.Of(entry.Kind), statename.EntryState(entry),
+		cell.OrDash(statename.EntryAttempts(entry)), cell.Duration(statename.EntryDuration(entry)),
+		cell.Time(added), cell.TimeOnDay(added, entry.FinishTime), cell.TimeOnDay(added, entry.Deadline),
+		cell.OrDash(strings.Join(details, "; ")), value, cell.Error(statename.EntryError(entry), entry.Redacted),
+	}
 }
 
 // SignalDescription is the help of a command that sends a signal.

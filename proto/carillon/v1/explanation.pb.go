@@ -90,12 +90,18 @@ const (
 	Reason_REASON_WORKFLOW Reason = 30
 	// The last worker did not know the job's handler or one of its arguments, so the job waits for a newer one.
 	Reason_REASON_OUTDATED_WORKER Reason = 31
-	// The handler sleeps.
+	// The handler sleeps. This and the next two reasons can accompany REASON_RUNNING, because a worker keeps its lease during a short wait.
 	Reason_REASON_SLEEPING Reason = 32
 	// The handler waits for a signal.
 	Reason_REASON_SIGNAL Reason = 33
 	// The handler waits for child jobs.
 	Reason_REASON_CHILDREN Reason = 34
+	// A durable step has failed, and its policy allows another attempt.
+	Reason_REASON_STEP_RETRY Reason = 35
+	// A durable step has failed and will not be retried. Its handler receives the recorded failure.
+	Reason_REASON_STEP_FAILED Reason = 36
+	// An execution was cancelled, and its handler may clean up until a deadline.
+	Reason_REASON_CLEANING_UP Reason = 37
 )
 
 // Enum value maps for Reason.
@@ -136,6 +142,9 @@ var (
 		32: "REASON_SLEEPING",
 		33: "REASON_SIGNAL",
 		34: "REASON_CHILDREN",
+		35: "REASON_STEP_RETRY",
+		36: "REASON_STEP_FAILED",
+		37: "REASON_CLEANING_UP",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":       0,
@@ -173,6 +182,9 @@ var (
 		"REASON_SLEEPING":          32,
 		"REASON_SIGNAL":            33,
 		"REASON_CHILDREN":          34,
+		"REASON_STEP_RETRY":        35,
+		"REASON_STEP_FAILED":       36,
+		"REASON_CLEANING_UP":       37,
 	}
 )
 
@@ -327,7 +339,7 @@ const file_carillon_v1_explanation_proto_rawDesc = "" +
 	"\acommand\x18\x05 \x01(\tR\acommand\x12\x18\n" +
 	"\asubject\x18\x06 \x01(\tR\asubject\x12!\n" +
 	"\fexecution_id\x18\a \x01(\tR\vexecutionId\x120\n" +
-	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until*\x96\x06\n" +
+	"\x05until\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05until*\xdd\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x15\n" +
@@ -364,7 +376,10 @@ const file_carillon_v1_explanation_proto_rawDesc = "" +
 	"\x16REASON_OUTDATED_WORKER\x10\x1f\x12\x13\n" +
 	"\x0fREASON_SLEEPING\x10 \x12\x11\n" +
 	"\rREASON_SIGNAL\x10!\x12\x13\n" +
-	"\x0fREASON_CHILDREN\x10\"BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x0fREASON_CHILDREN\x10\"\x12\x15\n" +
+	"\x11REASON_STEP_RETRY\x10#\x12\x16\n" +
+	"\x12REASON_STEP_FAILED\x10$\x12\x16\n" +
+	"\x12REASON_CLEANING_UP\x10%BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_explanation_proto_rawDescOnce sync.Once

@@ -122,13 +122,18 @@ func (in *Input) workerShortage(queue string) []finding {
 
 // rateText writes a rate such as "5 starts per 10m".
 func rateText(rate *storagev1.Rate) string {
-	per := (time.Duration(rate.PerMs) * time.Millisecond).String()
+	return fmt.Sprintf("%s per %s", count(uint64(rate.Starts), "start"), durationText(time.Duration(rate.PerMs)*time.Millisecond))
+}
+
+// durationText writes a duration without its trailing zero units, such as "1h" for "1h0m0s".
+func durationText(d time.Duration) string {
+	text := d.String()
 	for _, zero := range []string{"m0s", "h0m"} {
-		if strings.HasSuffix(per, zero) {
-			per = per[:len(per)-2]
+		if strings.HasSuffix(text, zero) {
+			text = text[:len(text)-2]
 		}
 	}
-	return fmt.Sprintf("%s per %s", count(uint64(rate.Starts), "start"), per)
+	return text
 }
 
 func count(n uint64, noun string) string {

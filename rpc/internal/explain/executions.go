@@ -51,9 +51,9 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 	case isRunningWorkflow(e):
 		found = append(found, in.workflow(e))
 	case isLeased(e) && in.Quarantine == nil:
-		found = append(found, running(e))
+		found = append([]finding{running(e)}, in.lingering(e)...)
 	case e.Suspension != nil && !in.isDue(e) && atMS > in.NowMS:
-		found = append(found, in.suspended(e))
+		found = in.suspended(e)
 	case !isLeased(e) && !in.isDue(e) && atMS > in.NowMS:
 		found = append(found, in.notReady(e).until(atMS))
 	case in.Quarantine != nil:
@@ -76,6 +76,7 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 		}
 		found[0].Message += " The time limit for its attempts ended at " + timeText(endMS) + ", so it will " + outcome + " instead of starting."
 	}
+	found = slices.Concat(cleaningUp(e), found, in.retryingSteps(e), in.failedSteps(e))
 	for _, f := range found {
 		f.of(e)
 	}
@@ -143,7 +144,7 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 			return note(v1.Reason_REASON_CANCELLED, "%s was replaced by job %s, which has the same debounce key.", runName(e), e.ReplacedBy).
 				fix("Look at that job", command("jobs explain --tenant "+shellword.Quote(in.Ref.Tenant), e.ReplacedBy)).of(e)
 		}
-		f = note(v1.Reason_REASON_CANCELLED, "%s was cancelled at %s.", runName(e), timeText(e.FinishedMs))
+		f = note(v1.Reason_REASON_CANCELLED, "%s was cancelled at %s.%s", runName(e), timeText(e.FinishedMs), cleanupOutcome(e))
 	default:
 		why := "skipped_missed"
 		if e.Restored {
@@ -178,7 +179,7 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 		cause, remedy = "it exceeded its run timeout", "Requeue it, which resumes the unfinished steps with a new time limit"
 	}
 	f := note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), cause)
-	f.Message += in.unreceivedSignals(e)
+	f.Message += in.requeueOfFailedSteps(e) + in.unreceivedSignals(e)
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
 	}

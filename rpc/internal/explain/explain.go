@@ -63,7 +63,7 @@ func Job(in *Input) []*v1.Explanation {
 		found = append(found, in.pending(e)...)
 	}
 	for _, e := range in.Finished {
-		found = append(found, in.finished(e))
+		found = append(append(found, in.finished(e)), in.failedSteps(e)...)
 	}
 	if !in.OfExecution {
 		found = slices.Concat(found, in.queued(), in.skipped(), in.schedule())
@@ -161,11 +161,12 @@ func (f finding) until(atMS int64) finding {
 
 // rank puts what blocks work first, and otherwise follows the order of the reasons.
 func (f finding) rank() v1.Reason {
-	switch {
-	case f.Blocking:
+	if f.Blocking {
 		return 0
-	case f.Reason == v1.Reason_REASON_SEQUENCE, f.Reason == v1.Reason_REASON_WORKFLOW, f.Reason == v1.Reason_REASON_SLEEPING,
-		f.Reason == v1.Reason_REASON_SIGNAL, f.Reason == v1.Reason_REASON_CHILDREN: // they describe the present
+	}
+	switch f.Reason {
+	case v1.Reason_REASON_SEQUENCE, v1.Reason_REASON_WORKFLOW, v1.Reason_REASON_SLEEPING, v1.Reason_REASON_SIGNAL,
+		v1.Reason_REASON_CHILDREN, v1.Reason_REASON_STEP_RETRY, v1.Reason_REASON_CLEANING_UP: // they describe the present
 		return v1.Reason_REASON_RUNNING
 	}
 	return f.Reason

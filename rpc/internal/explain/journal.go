@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,10 +16,68 @@ import (
 // maxNames limits how many signals or children a message lists.
 const maxNames = 5
 
-// suspended explains an execution whose handler sleeps or waits. That is its normal course, so it is not reported as blocked.
-func (in *Input) suspended(e *storagev1.Execution) finding {
-	s, id := e.Suspension, fsm.ExecutionID(e)
-	f := note(v1.Reason_REASON_SLEEPING, "%s %s.", runName(e), describeSuspension(s)).until(s.DeadlineMs)
+// suspended explains an execution whose handler sleeps or waits. That is its normal course, so it is not reported as blocked. It returns
+// nothing if the handler only waits to retry a step, which retryingSteps explains.
+func (in *Input) suspended(e *storagev1.Execution) []finding {
+	s, pending := e.Suspension.CloneVT(), in.Journals[e].Pending
+	next := slices.IndexFunc(pending, func(entry *storagev1.JournalEntry) bool { return entry.DeadlineMs == s.DeadlineMs })
+	if next >= 0 && s.DeadlineMs != 0 && len(s.Signals) == 0 && s.Children == 0 {
+		if isFunction(pending[next]) {
+			return nil
+		}
+		s.Name = pending[next].Name
+	}
+	return []finding{in.waiting(e, "is", s)}
+}
+
+// lingering explains what a handler waits for while its worker keeps the lease, which is known only from the journal. An entry that was
+// pending when another one finished may be the loser of a race, and a child need not be awaited, so those are only possibilities.
+func (in *Input) lingering(e *storagev1.Execution) []finding {
+	j := in.Journals[e]
+	var certain, possible []*storagev1.JournalEntry
+	for _, entry := range j.Pending {
+		hasSignal := slices.ContainsFunc(entry.Signals, func(name string) bool { return slices.Contains(j.UnreceivedSignals, name) })
+		switch {
+		case isFunction(entry), hasSignal, entry.DeadlineMs != 0 && entry.DeadlineMs <= in.NowMS:
+		case entry.Position > j.LastOutcome && entry.ChildJobId == "":
+			certain = append(certain, entry)
+		default:
+			possible = append(possible, entry)
+		}
+	}
+	switch {
+	case len(certain) > 0:
+		return []finding{in.waiting(e, "keeps its worker, and is", suspensionFor(certain))}
+	case len(possible) > 0:
+		return []finding{in.waiting(e, "keeps its worker, and may be", suspensionFor(possible))}
+	}
+	return nil
+}
+
+// suspensionFor describes a wait for some pending sleeps, waits and children.
+func suspensionFor(pending []*storagev1.JournalEntry) *storagev1.Suspension {
+	s, children := &storagev1.Suspension{All: true}, map[string]bool{}
+	for _, entry := range pending {
+		if entry.DeadlineMs != 0 && (s.DeadlineMs == 0 || entry.DeadlineMs < s.DeadlineMs) {
+			s.Name, s.DeadlineMs = entry.Name, entry.DeadlineMs
+		}
+		if entry.ChildJobId != "" {
+			children[entry.Name] = true
+		}
+		for _, name := range entry.Children {
+			children[name], s.All = true, false
+		}
+		s.Signals = append(s.Signals, entry.Signals...)
+	}
+	slices.Sort(s.Signals)
+	s.Signals, s.Children = slices.Compact(s.Signals), uint32(len(children))
+	return s
+}
+
+// waiting explains that e sleeps or waits for s. verb is the start of the predicate, such as "is".
+func (in *Input) waiting(e *storagev1.Execution, verb string, s *storagev1.Suspension) finding {
+	id := fsm.ExecutionID(e)
+	f := note(v1.Reason_REASON_SLEEPING, "%s %s %s.", runName(e), verb, describeSuspension(s)).until(s.DeadlineMs)
 	f.Message += in.unreceivedSignals(e)
 	switch {
 	case len(s.Signals) > 0:
@@ -38,7 +97,7 @@ func (in *Input) suspended(e *storagev1.Execution) finding {
 	return f.fix("List its durable steps", command("executions journal", id))
 }
 
-// describeSuspension returns the predicate of a sentence about an execution.
+// describeSuspension returns a phrase that begins with "sleeping" or "waiting".
 func describeSuspension(s *storagev1.Suspension) string {
 	var sources []string
 	for _, name := range s.Signals[:min(len(s.Signals), maxNames)] {
@@ -55,11 +114,11 @@ func describeSuspension(s *storagev1.Suspension) string {
 	case s.Children > 1:
 		sources = append(sources, fmt.Sprintf("the first of %d child jobs", s.Children))
 	case len(sources) == 0 && s.DeadlineMs != 0:
-		return fmt.Sprintf("is sleeping at %q until %s", s.Name, timeText(s.DeadlineMs))
+		return fmt.Sprintf("sleeping at %q until %s", s.Name, timeText(s.DeadlineMs))
 	case len(sources) == 0: // a requeue has forgotten the children of its wait
 		sources = append(sources, "a child job that is no longer in its journal")
 	}
-	text := "is waiting for " + strings.Join(sources, " or ")
+	text := "waiting for " + strings.Join(sources, " or ")
 	if s.DeadlineMs != 0 {
 		text += ", at most until " + timeText(s.DeadlineMs)
 	}

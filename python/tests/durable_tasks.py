@@ -55,3 +55,8 @@ def crash_after_each_step():
         job.run(str(step), effect, step)
         if step == job.attempt:
             os._exit(1)
+
+
+@app.task
+def wait():
+    carillon.current().wait("never")

@@ -270,6 +270,14 @@ def test_a_suspended_task_is_ready_and_has_not_failed(project, app):
     assert f"signal {result.id} READY" in project.log() and "FAILED" not in project.log() and "Suspended" not in project.log()
 
 
+def test_a_durable_call_in_a_transaction_is_an_error(project, app):
+    project.work()
+    job = app.client.handle(project.enqueue(tasks.sleep_in_transaction).id)
+    with pytest.raises(carillon.JobFailed, match=r"'write' is inside an open transaction of the database 'default'.*atomic"):
+        job.result(HANG)
+    assert job.journal() == []
+
+
 def test_the_app_of_the_backend_declares_schedules_on_a_test_server(project, carillon_server):
     carillon_server.connect(app := default_task_backend.app)
     assert app.sync_schedules("shop", {"report": (carillon.django.job(tasks.echo, [1]), {"cron": "0 6 * * *"})}, version=1)

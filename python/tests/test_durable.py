@@ -188,26 +188,20 @@ def test_parallel_steps_finish_before_the_suspension(app, work, combine, is_deco
     ran = []
 
     async def parallel():
-        job, suspended = current(), asyncio.Event()
-
-        async def wait(signal):
-            try:
-                return await job.wait_async(signal)
-            finally:
-                asyncio.get_running_loop().call_later(0.02, suspended.set)
+        job = current()
 
         async def slow():
             ran.append("slow")
-            return await suspended.wait()
+            await asyncio.sleep(0.1)
 
         async def branch():
             await job.run_async("slow", slow)
             return await job.run_async("next", ran.append, "next")
 
-        return await combine(wait("a"), wait("b"), branch())
+        return await combine(job.wait_async("a"), job.wait_async("b"), branch())
 
     job = app.task((lambda: parallel()) if is_decorated else parallel).enqueue()
-    work(app)
+    work(app, linger=0)
     assert eventually(job.suspension).signals == ["a", "b"]
     assert states_of(job) == {"a": "pending", "b": "pending", "slow": "done", "next": "done"}
     job.signal("b", 2)
@@ -216,24 +210,23 @@ def test_parallel_steps_finish_before_the_suspension(app, work, combine, is_deco
 
 
 def test_steps_in_other_threads_finish_before_the_suspension(app, work, cleanup):
-    pool, together, suspended = cleanup.enter_context(ThreadPoolExecutor(2)), threading.Barrier(3), threading.Event()
+    pool, together, is_waiting = cleanup.enter_context(ThreadPoolExecutor(2)), threading.Barrier(3), threading.Event()
 
     def step():
         together.wait(HANG)
-        return suspended.wait(HANG) and current().job_id
+        return is_waiting.wait(HANG) and current().job_id
 
     @app.task
     def parallel():
         for name in "ab":
             pool.submit(current().run, name, step)
         together.wait(HANG)
-        try:
-            current().wait("never")
-        finally:
-            suspended.set()
+        current().wait("never")
 
-    work(app)
-    eventually((job := parallel.enqueue()).suspension)
+    work(app, linger=0)
+    eventually((job := parallel.enqueue()).journal)
+    is_waiting.set()
+    eventually(job.suspension)
     assert [entry.result() for entry in job.journal() if entry.kind == "run"] == [job.id] * 2
 
 
@@ -278,7 +271,6 @@ def test_misuse_and_limits_make_a_dead_letter_even_if_swallowed(app, work):
         "idempotency_key": lambda job: job.start("a", text.options(idempotency_key="k").job(1)),
         "child 'a'": lambda job: job.gather([job.start("a", text.job(300_000))]),
         "100": lambda job: job.wait_any("a", map(str, range(101))),
-        "step '33' .*journal": lambda job: [job.run(str(n), lambda: "x" * 250_000) for n in range(40)],
         "2,?000": lambda job: asyncio.run(task_group(*(job.run_async(str(n), int) for n in range(2001)))),
     }
 
@@ -291,7 +283,7 @@ def test_misuse_and_limits_make_a_dead_letter_even_if_swallowed(app, work):
         with contextlib.suppress(BaseException):
             cases[case](current())
 
-    work(app)
+    work(app, linger=0)
     for case in cases:
         with pytest.raises(carillon.JobFailed, match=f"is dead: .*{case}"):
             (job := misuse.enqueue(case)).result(HANG)

@@ -1,7 +1,6 @@
 """How errors and signal payloads decide the outcome of a durable task."""
 
 import asyncio
-import contextlib
 
 import pytest
 from support import HANG, eventually, outcomes_of
@@ -11,28 +10,26 @@ import carillon
 from carillon import current
 
 
-@pytest.mark.parametrize("combine", [asyncio.gather, task_group])
+async def unawaited(send, wait):
+    task = asyncio.create_task(send)
+    return await wait, await task
+
+
+@pytest.mark.parametrize("combine", [asyncio.gather, task_group, unawaited])
 @pytest.mark.parametrize("is_late", [False, True])
 def test_a_function_that_fails_beside_a_wait_is_retried(app, work, combine, is_late, caplog):
     @app.task(retry=TWO_ATTEMPTS)
     async def request():
-        job, suspended = current(), asyncio.Event()
-
-        async def wait():
-            try:
-                await job.wait_async("approved")
-            finally:
-                suspended.set()
+        job = current()
 
         async def send():
             if job.attempt == 1:
-                if is_late:
-                    await suspended.wait()
+                await asyncio.sleep(0.1 if is_late else 0)
                 raise ConnectionError("mail is down")
 
-        await combine(job.run_async("send-request", send), wait())
+        await combine(job.run_async("send-request", send), job.wait_async("approved"))
 
-    work(app)
+    work(app, linger=0)
     eventually((job := request.enqueue()).suspension)
     assert outcomes_of(app.client, job)[0] == "failed" and "mail is down" in caplog.text
     assert {entry.name: entry.state for entry in job.journal()} == {"send-request": "done", "approved": "pending"}
@@ -58,19 +55,6 @@ def test_an_earlier_error_overrides_the_suspension_only_if_it_is_raised(app, wor
         recover.enqueue("raised").result(HANG)
 
 
-def test_a_cancellation_after_the_suspension_is_no_failure(app, work):
-    @app.task
-    async def cancel():
-        pending = asyncio.Future()
-        with contextlib.ExitStack() as stack:
-            stack.callback(pending.cancel)
-            await asyncio.gather(current().run_async("step", lambda: pending), current().wait_async("never"))
-
-    work(app)
-    eventually((job := cancel.enqueue()).suspension)
-    assert outcomes_of(app.client, job) == ["snoozed"]
-
-
 def test_only_an_absent_payload_is_true(app, work):
     @app.task
     def approve():
@@ -92,7 +76,7 @@ def test_a_childs_failure_is_not_retried(app, work):
     def parent():
         current().start("child", child.job()).result()
 
-    work(app)
+    work(app, concurrency=1)
     with pytest.raises(carillon.JobFailed, match="out of stock"):
         (job := parent.enqueue()).result(HANG)
     assert outcomes_of(app.client, job) == ["snoozed", "failed_final"]

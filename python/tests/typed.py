@@ -44,5 +44,7 @@ async def use_durable_steps(job: carillon.Execution) -> None:
     assert_type(child.result(), int)
     assert_type(await job.gather_async([child]), list[int | carillon.JobFailed])
     assert_type(job.first("e", [child]), carillon.Child[int] | None)
+    assert_type(job.with_policy(timeout=1).run("h", add, 1, 2), int)
+    job.with_policy().run("i", add, 1, "two")  # type: ignore[arg-type]
     job.run("f", add, 1, "two")  # type: ignore[arg-type]
     job.start("g", add)  # type: ignore[arg-type]

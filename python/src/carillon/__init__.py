@@ -13,13 +13,13 @@ keep working after a fork.
 """
 
 from . import outbox
-from ._durable import Child, Signal
-from ._journal import Suspended
+from ._durable.calls import Child, Signal
+from ._durable.journal import Suspended
 from ._journal_views import JournalEntry, Suspension
 from .app import App, Job, Task
 from .client import AsyncClient, Client, JobHandle
-from .errors import BatchError, CarillonError, JobFailed, ResultTruncated, ResultUnavailable, WorkerStuck
-from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, current
+from .errors import BatchError, Cancelled, CarillonError, JobFailed, ResultTruncated, ResultUnavailable, StepFailed, WorkerStuck
+from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, StepRunner, current
 from .options import Options, Recurrence, Retry
 from .outbox import once, once_async
 from .runs import StepExecution, StepItem, StepStatus, WorkflowRun
@@ -30,6 +30,7 @@ __all__ = [
     "App",
     "AsyncClient",
     "BatchError",
+    "Cancelled",
     "CarillonError",
     "Child",
     "Client",
@@ -50,8 +51,10 @@ __all__ = [
     "Snooze",
     "Step",
     "StepExecution",
+    "StepFailed",
     "StepItem",
     "StepOptions",
+    "StepRunner",
     "StepStatus",
     "Suspended",
     "Suspension",

@@ -6,10 +6,10 @@ import asyncio
 import base64
 import contextlib
 import contextvars
-import ctypes
 import functools
 import inspect
 import logging
+import math
 import sys
 import threading
 import traceback
@@ -19,13 +19,17 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
-from . import _django_connections, _middleware, _values, _waiting
+from . import _background, _django_connections, _middleware, _values, _waiting
 from ._abandonable import Abandonable
-from ._durable import ChildFailed
-from ._journal import Failure, Suspended
-from ._journal_store import Batcher, ServerStore
-from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, to_base64, truncate_result, unavailable_result
+from ._durable.calls import ChildFailed
+from ._durable.journal import Failure, Journal, Suspended
+from ._durable.linger import Linger
+from ._durable.policy import raise_in_thread
+from ._durable.scheduler import Scheduler
+from ._durable.store import Batcher, ServerStore
+from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, parse_duration, to_base64, truncate_result, unavailable_result
 from .app import App
+from .errors import Cancelled, StepFailed
 from .execution import Execution, Interrupted, NonRetryable, Reason, RetryAfter, Snooze, running
 
 log = logging.getLogger("carillon.worker")
@@ -33,13 +37,35 @@ log = logging.getLogger("carillon.worker")
 _FORCE_DELAY = 1.0
 """The seconds that a thread has to react to its timeout before Interrupted is raised in it."""
 
-_JOURNAL_ERRORS = {Failure.INTERRUPTED: Interrupted, Failure.RETRYABLE: RuntimeError, Failure.PERMANENT: NonRetryable}
+_Recorded = ChildFailed | StepFailed | Cancelled
+"""The errors that every attempt would get again."""
 
 active: contextvars.ContextVar[Attempt] = contextvars.ContextVar("carillon.attempt")
 
 
 class NeedsUpgrade(NonRetryable):
     """The job has an argument that only a newer version of its task could know."""
+
+
+class ServerNeedsUpgrade(Exception):
+    """The server is too old for durable steps."""
+
+
+_JOURNAL_ERRORS = {
+    Failure.INTERRUPTED: Interrupted,
+    Failure.RETRYABLE: RuntimeError,
+    Failure.OLD_SERVER: ServerNeedsUpgrade,
+    Failure.PERMANENT: NonRetryable,
+}
+
+
+@dataclass(frozen=True)
+class AttemptOptions:
+    """The options of a worker that its attempts apply. Durations are seconds."""
+
+    wait_for_upgrade: float
+    linger: float
+    forces_replay: bool = False
 
 
 @dataclass(frozen=True)
@@ -49,7 +75,7 @@ class Host:
     worker: str
     app: App
     loop: asyncio.AbstractEventLoop
-    wait_for_upgrade: float
+    options: AttemptOptions
     send: Callable[[tuple[Any, ...]], None]
     """Sends a message to the lease process."""
     finish: Callable[[int, Message], None]
@@ -69,8 +95,7 @@ class Attempt:
             "StepService/ListItems", {"id": lease["executionId"], "leaseToken": lease["leaseToken"], **request}, idempotent=True
         )
         self._journal = self.execution._carillon_journal
-        self._journal.store = ServerStore(host.batcher, lease, self.execution.cancelled)
-        self._journal.report_lost_lease = lambda: host.send(("lost", number))
+        self.execution._carillon_make_scheduler = functools.partial(_scheduler, host, number, lease)
         self.thread_calls: set[Future[Any]] = set()
         """The unfinished calls that an async task has passed to threads."""
         self.logged_error: BaseException | None = None
@@ -99,6 +124,15 @@ class Attempt:
         else:
             run_in_thread(lambda: context.run(self._run_sync))
 
+    @property
+    def is_repeating(self) -> bool:
+        """Whether an earlier attempt has already logged what the task is logging."""
+        return self._journal.is_repeating
+
+    def give_up_slot(self) -> None:
+        """Suspends the task now if it is lingering."""
+        _background.post(self.execution._carillon_scheduler.give_up_slot)
+
     def send(self, kind: str, *details: object) -> None:
         self.host.send((kind, self._number, *details))
 
@@ -107,6 +141,8 @@ class Attempt:
             self.execution.reason = reason
             self.execution.cancelled.set()
             self._journal.stop_functions(Abandonable.cancel)
+            if self._journal.is_used:
+                _background.post(self.execution._carillon_scheduler.wake)
             if self._coroutine:
                 self._coroutine.cancel()
         if reason == "timeout" and not self._coroutine:
@@ -130,7 +166,7 @@ class Attempt:
     def imposed_ending(self, raised: BaseException | None = None) -> BaseException | None:
         """Returns the exception with which a durable call has ended the attempt, whatever the task has returned or raised since."""
         if not self._journal.failure:
-            return (self._journal.overriding_error(raised) or Suspended()) if self._journal.suspensions else None
+            return (self._journal.overriding_error(raised) or Suspended()) if self._journal.snoozed else None
         if not self._journal_error or str(self._journal_error) != self._journal.error:
             self._journal_error = _JOURNAL_ERRORS[self._journal.failure](self._journal.error)
             self._journal_error.__cause__ = raised
@@ -153,8 +189,8 @@ class Attempt:
     def _force(self) -> None:
         """Raises Interrupted in the task's thread, as soon as that runs Python code."""
         with self._thread_lock:
-            if self._thread_id is not None and hasattr(ctypes, "pythonapi"):
-                ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self._thread_id), ctypes.py_object(Interrupted))
+            if self._thread_id is not None:
+                raise_in_thread(self._thread_id, Interrupted)
                 self._thread_id = None
 
     def _set_thread(self, thread_id: int | None) -> None:
@@ -162,7 +198,7 @@ class Attempt:
             self._thread_id = thread_id
 
     def _run_sync(self) -> None:
-        self._thread = threading.get_ident()
+        self._thread = self._journal.threads.root = threading.get_ident()
         try:
             result = None  # Middleware may suppress an exception.
             _django_connections.check_at_next_use()
@@ -170,14 +206,17 @@ class Attempt:
                 for middleware in self.host.app.middleware:
                     _middleware.enter(stack, middleware(self.execution), self.host.loop)
                 stack.push(self._leave_task)
+                has_failed = True
                 try:
                     self._set_thread(self._thread)
                     result = self._call()
                     if inspect.iscoroutine(result):  # an async function behind a plain decorator
                         result = asyncio.run(self.await_task(result))
+                    has_failed = False
                 finally:
                     self._set_thread(None)
-                    self._journal.close()
+                    if self._close():
+                        _background.run(self.execution._carillon_scheduler.close(has_failed=has_failed))
             outcome = self._success(result)
         except BaseException as error:  # Even sys.exit() must fail only this attempt.
             outcome = self._failure(error)
@@ -200,11 +239,23 @@ class Attempt:
 
     async def await_task(self, coroutine: Awaitable[Any]) -> Any:
         """Awaits an async task, and then the durable calls that it has left in progress."""
+        has_failed = True
         try:
-            return await coroutine
+            with self._journal.branches().running(coroutine):
+                result = await coroutine
+            has_failed = False
+            return result
         finally:
-            if sys.exc_info()[0] is not GeneratorExit:  # An abandoned task cannot wait.
-                await self._journal.close_async()
+            if sys.exc_info()[0] is not GeneratorExit and self._close():  # An abandoned task cannot wait.
+                closing = _background.start(self.execution._carillon_scheduler.close(has_failed=has_failed))
+                while not closing.done():
+                    with contextlib.suppress(asyncio.CancelledError):  # An interruption reaches the calls through stop_functions.
+                        await asyncio.wait([closing])
+
+    def _close(self) -> bool:
+        """Refuses new durable calls, and reports whether the task has made any."""
+        self._journal.is_closed, self._journal.is_repeating = True, False
+        return self._journal.is_used or self.host.options.forces_replay  # A replay that makes no call may have skipped some.
 
     def _finish(self, outcome: Message) -> None:
         self.has_returned = True
@@ -247,9 +298,11 @@ class Attempt:
         return {"succeeded": {"result": to_base64(truncate_result(data))}}
 
     def _failure(self, error: BaseException) -> Message:
+        self._journal.is_repeating = False
         error = self.imposed_ending(error) or error
-        if isinstance(error, Suspended) and self._journal.suspensions:
-            return {"snoozed": self._journal.snoozed()}
+        if isinstance(error, Suspended) and self._journal.snoozed:
+            return {"snoozed": self._journal.snoozed}
+        error = _recorded_error(error) or error
         if self._journal.failure is Failure.INTERRUPTED:  # The lease process may not have confirmed a lost lease yet.
             self.execution.reason = self.execution.reason or "lease_lost"
         if isinstance(error, Snooze):
@@ -261,17 +314,19 @@ class Attempt:
             return {"failed": {"error": ""}}
         text = "".join(traceback.format_exception_only(error)).strip()
         failed: Message = {"error": text}
-        if isinstance(error, NonRetryable | RetryAfter | ChildFailed):
+        if isinstance(error, NonRetryable | RetryAfter | ServerNeedsUpgrade | _Recorded):
             failed["error"] = text.partition(": ")[2] or text
-        if isinstance(error, NonRetryable | ChildFailed):
+        if isinstance(error, NonRetryable | _Recorded):
             failed["nonRetryable"] = True
+        if isinstance(error, StepFailed) and self.execution._carillon_scheduler.names.is_last_word(error.step):
+            failed["failedStep"] = error.step
         if isinstance(error, RetryAfter):
             failed["retryAfter"] = duration("delay", error.delay)
-        is_too_old = isinstance(error, NeedsUpgrade) or (self._kind and not self._task)
-        if is_too_old and self.host.wait_for_upgrade:  # The lease process logs this, at a limited rate.
-            failed["waitForUpgrade"] = duration("wait_for_upgrade", self.host.wait_for_upgrade)
+        is_too_old = isinstance(error, NeedsUpgrade | ServerNeedsUpgrade) or (self._kind and not self._task)
+        if is_too_old and self.host.options.wait_for_upgrade:  # The lease process logs this, at a limited rate.
+            failed["waitForUpgrade"] = duration("wait_for_upgrade", self.host.options.wait_for_upgrade)
         # Waiting uses no attempt, so a later one suggests that the server fails the job instead.
-        if "waitForUpgrade" not in failed or self.execution.attempt > 1:
+        if not isinstance(error, Cancelled) and ("waitForUpgrade" not in failed or self.execution.attempt > 1):
             self._log_failure("failed", error)
         return {"failed": failed}
 
@@ -279,6 +334,26 @@ class Attempt:
         task = f"task {self._kind}" if self._kind else "the worker"
         unlogged = None if error is self.logged_error else error
         _warn("%s %s in attempt %d of job %s", task, verb, self.execution.attempt, self.execution.job_id, error=unlogged)
+
+
+def _scheduler(host: Host, number: int, lease: Message, journal: Journal) -> Scheduler:
+    def send(kind: str, *details: object) -> None:
+        """Is called on the clients' event loop, which must not block."""
+        with contextlib.suppress(RuntimeError):  # The worker has ended.
+            host.loop.call_soon_threadsafe(host.send, (kind, number, *details))
+
+    store = ServerStore(host.batcher, lease, journal.interrupted, functools.partial(send, "lost"))
+    timeout = parse_duration(lease["attemptTimeout"]) if "attemptTimeout" in lease else math.inf
+    linger = Linger(host.options.linger, lease["received"] + timeout / 2, functools.partial(send, "lingering"))
+    return Scheduler(journal, store, linger, received_order=lease.get("receivedOrder", 0), forces_replay=host.options.forces_replay)
+
+
+def _recorded_error(error: BaseException) -> BaseException | None:
+    """Returns error if it comes from the journal, or the first member of a group, as from a TaskGroup, that has only such errors."""
+    if isinstance(members := getattr(error, "exceptions", None), tuple) and members:  # Python 3.10 has no BaseExceptionGroup.
+        found = [_recorded_error(member) for member in members]
+        return found[0] if all(found) else None
+    return error if isinstance(error, _Recorded) else None
 
 
 def _warn(text: str, *arguments: object, error: BaseException | None = None) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from . import _gevent
@@ -60,6 +60,11 @@ async def run_async(call: Coroutine[Any, Any, T]) -> T:
     if asyncio.get_running_loop() is _loop():
         return await call
     return await start(call)
+
+
+def post(function: Callable[..., object], *arguments: object) -> None:
+    """Calls a function on the loop, after those that this thread has posted before."""
+    _loop().call_soon_threadsafe(function, *arguments)
 
 
 def start(call: Coroutine[Any, Any, T]) -> asyncio.Future[T]:

@@ -53,7 +53,7 @@ class _Child:
 
     def _set_up(self, setup: bytes) -> Host:
         try:
-            worker, loader, log_levels, capture_logs, wait_for_upgrade = pickle.loads(setup)
+            worker, loader, log_levels, capture_logs, options = pickle.loads(setup)
             app = loader.load()
         except BaseException as error:
             self._send(("failed", str(error) if isinstance(error, StartFailed) else traceback.format_exc().strip()))
@@ -65,7 +65,7 @@ class _Child:
             logging.getLogger(name).setLevel(level)
         if not logging.root.handlers:  # Importing the app has not configured logging.
             logging.root.addHandler(_logs.Forward(self._send))
-        host = Host(worker, app, asyncio.new_event_loop(), wait_for_upgrade, self._send, self._finish)
+        host = Host(worker, app, asyncio.new_event_loop(), options, self._send, self._finish)
         if capture_logs:
             logging.root.addHandler(_logs.Capture(host))
         threading.Thread(target=self._run_loop, args=[host.loop], name="carillon-loop", daemon=True).start()
@@ -83,10 +83,13 @@ class _Child:
 
     async def _receive_interruptions(self) -> None:
         reader, writer = await asyncio.open_connection(sock=self._control)
-        async for (reason,) in receive(reader):
-            if self._attempt:
-                writer.write(self._attempt.stack().encode(errors="replace"))
-                self._attempt.interrupt(reason)
+        async for message in receive(reader):
+            match message, self._attempt:
+                case ("interrupt", reason), Attempt() as attempt:
+                    writer.write(attempt.stack().encode(errors="replace"))
+                    attempt.interrupt(reason)
+                case ("suspend",), Attempt() as attempt:
+                    attempt.give_up_slot()
 
     def _send(self, message: tuple[Any, ...]) -> None:
         if os.getpid() == self._pid:

@@ -41,6 +41,7 @@ _OPTIONS: dict[str, tuple[dict[str, Any], str]] = {
     "stuck_after": (_SECONDS, "when an interrupted task counts as stuck (default: 10 after a timeout, otherwise 300)"),
     "max_stuck": (_COUNT, "exit when this many tasks are stuck; -1: never (default: the concurrency)"),
     "wait_for_upgrade": (_SECONDS, "how long a job with an unknown task or argument waits for a newer worker (default: 3600)"),
+    "linger": (_SECONDS, "how long a task that waits in a durable call stays in memory before it is suspended (default: 1)"),
 }
 """The flags that are named after an option of Worker, with their settings and help."""
 

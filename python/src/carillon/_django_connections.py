@@ -1,20 +1,31 @@
-"""Keeps a dropped Django connection from failing later jobs, in any worker whose application has loaded Django."""
+"""Checks the state of database connections, in any worker whose application has loaded Django."""
 
 from __future__ import annotations
 
 import contextlib
 import sys
 from concurrent.futures import Future
+from typing import Any
 
 _pending: Future[None] | None = None
 
 
-def check_at_next_use() -> None:
-    """Makes Django test this thread's open connections before their next query, and reconnect if necessary."""
+def _connections() -> list[Any]:
+    """Returns the connections that this thread has used."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured or sys.modules["django"].VERSION < (4, 1):
-        return
-    for connection in connections.all(initialized_only=True):
+        return []
+    return list(connections.all(initialized_only=True))
+
+
+def open_transaction() -> str | None:
+    """Returns the alias of a database for which this thread is inside atomic()."""
+    return next((str(connection.alias) for connection in _connections() if connection.in_atomic_block), None)
+
+
+def check_at_next_use() -> None:
+    """Makes Django test this thread's open connections before their next query, and reconnect if necessary."""
+    for connection in _connections():
         if not connection.in_atomic_block:
             connection.health_check_enabled, connection.health_check_done = True, False
 

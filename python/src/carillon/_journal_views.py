@@ -7,7 +7,7 @@ from typing import Any, Literal
 from ._results import result_of
 from ._wire import Message, parse_timestamp
 
-EntryKind = Literal["run", "sleep", "wait", "child", "signal"]
+EntryKind = Literal["run", "sleep", "wait", "child", "signal", "cancellation"]
 EntryState = Literal["pending", "done", "timed_out", "failed", "cancelled", "too_large"]
 
 
@@ -15,10 +15,12 @@ class JournalEntry:
     """A snapshot of a durable step, or of a signal that was received."""
 
     def __init__(self, entry: Message) -> None:
-        self.name: str = entry["name"]
+        self.name: str = entry.get("name", "")
         self.kind: EntryKind = entry["kind"].removeprefix("JOURNAL_KIND_").lower()
         self.state: EntryState = entry["state"].removeprefix("JOURNAL_STATE_").lower()
         self.error: str = entry.get("error", "")
+        self.failures: int = entry.get("failures", 0)
+        """How many calls of a function with a policy have failed."""
         self.child_job_id: str | None = entry.get("childJobId")
         self._entry = entry
 

@@ -19,7 +19,7 @@ class Capture(logging.Handler):
 
     def handle(self, record: logging.LogRecord) -> bool:
         try:
-            if (attempt := active.get(None)) and attempt.host is self._host:
+            if (attempt := active.get(None)) and attempt.host is self._host and not attempt.is_repeating:
                 attempt.send("line", record.created, record.levelno, self.format(record))
         except Exception:
             self.handleError(record)

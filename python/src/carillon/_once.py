@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from . import _hints, _round_trip, _values
 from ._databases.base import AsyncAdapter
-from ._durable import Call, enclosing_run
+from ._durable.calls import FunctionCall, enclosing_run
 from ._wire import MAX_RESULT, Duration, seconds
 from .execution import Execution, NonRetryable, running
 
@@ -63,7 +63,7 @@ class _History:
     """Each record's fencing number, creation time and location."""
 
 
-_histories: weakref.WeakKeyDictionary[Execution | Call, _History] = weakref.WeakKeyDictionary()
+_histories: weakref.WeakKeyDictionary[Execution | FunctionCall, _History] = weakref.WeakKeyDictionary()
 
 
 class Once:

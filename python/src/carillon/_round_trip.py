@@ -57,18 +57,20 @@ class _Difference(NamedTuple):
         return f"{change}: {self.advice}"
 
 
-def check(sent: Any, received: Any, hint: Any, path: str, owner: str, *, allow_json_form: bool = False) -> None:
-    """Raises TypeError if a value would change, and warns if it would only be simplified."""
+def check(sent: Any, received: Any, hint: Any, path: str, owner: str, *, allow_json_form: bool = False, if_undeclared: str = "") -> None:
+    """Raises TypeError if a value would change, and warns if it would only be simplified. if_undeclared is the advice without a hint."""
     difference = _compare(sent, received, hint, path)
     if not difference or difference.severity is _Severity.CONVERTED:
         return
+    if hint is Any and if_undeclared:
+        difference = difference._replace(advice=if_undeclared)
     message = f"{difference.path} {difference.summary()}"
     if difference.severity is _Severity.CHANGED and not (allow_json_form and difference.is_json_form()):
         raise TypeError(message)
     warn_once(owner, path, message)
 
 
-def encode_result(value: object, hint: Any, owner: str) -> bytes:
+def encode_result(value: object, hint: Any, owner: str, if_undeclared: str = "") -> bytes:
     """Returns a result as JSON. Raises TypeError if it is not JSON, or would be read as another value.
 
     The work is done by now, so this refuses less than an enqueue does: another reader may need only the JSON form.
@@ -87,7 +89,7 @@ def encode_result(value: object, hint: Any, owner: str) -> bytes:
     except Exception:  # A reader that uses the annotation gets this error.
         return data
     with contextlib.suppress(RecursionError):
-        check(value, received, hint, "the result", owner, allow_json_form=True)
+        check(value, received, hint, "the result", owner, allow_json_form=True, if_undeclared=if_undeclared)
     return data
 
 

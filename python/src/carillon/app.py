@@ -52,10 +52,10 @@ class Job(Generic[R_co]):
     async def schedule_async(self, id: str, **recurrence: Unpack[Recurrence]) -> None:
         await self.app.client.aio.schedule(id, self, **recurrence)
 
-    def _as_child(self) -> tuple[Message, Any]:
+    def _as_child(self) -> Message:
         if self.idempotency_key or self.create_before:
             raise ValueError("a child cannot have idempotency_key or create_before, because its name identifies it")
-        return self.spec, self.result_type
+        return self.spec
 
 
 class Task(Generic[P, R, Returned]):

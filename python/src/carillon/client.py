@@ -291,15 +291,20 @@ class JobHandle(Generic[R_co]):
                 return
         raise CarillonError("failed_precondition", f"job {self.id} is not a dead letter")
 
-    def cancel(self) -> None:
-        """Cancels the job, unless it has ended. If it is running, its worker is asked to stop it."""
-        _background.run(self.cancel_async())
+    def cancel(self, *, skip_cleanup: bool = False) -> None:
+        """Cancels the job, unless it has ended. If it is running, its worker is asked to stop it.
 
-    async def cancel_async(self) -> None:
+        A job with cleanup_timeout first cleans up, as does a workflow with cleanup steps. skip_cleanup prevents or ends that.
+        """
+        _background.run(self.cancel_async(skip_cleanup=skip_cleanup))
+
+    async def cancel_async(self, *, skip_cleanup: bool = False) -> None:
         if not (execution := await self._execution()):  # A paused job has none.
             return await self._client.delete(self.id, tenant=self.tenant)
         try:
-            await self._client.call("ExecutionService/CancelExecution", {"id": execution["id"]}, idempotent=True)
+            fields, revision = ({"skipCleanup": True}, (4, "skip_cleanup")) if skip_cleanup else ({}, (1, ""))
+            method, request = "ExecutionService/CancelExecution", {"id": execution["id"], **fields}
+            await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
         except CarillonError as error:
             if error.code != "failed_precondition":
                 raise

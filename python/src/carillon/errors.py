@@ -56,6 +56,29 @@ class JobFailed(Exception):
         return f"job {self.job_id} is {self.state}" + (f": {self.error}" if self.error else "")
 
 
+class StepFailed(Exception):
+    """A durable step with a policy has failed permanently. Every attempt gets the same one, so a task that raises it is not retried."""
+
+    def __init__(self, step: str, message: str, error_type: str, attempts: int, timed_out: bool) -> None:
+        super().__init__(step, message, error_type, attempts, timed_out)
+        self.step = step
+        self.message = message
+        self.error_type = error_type
+        """The name of the last exception's class."""
+        self.attempts = attempts
+        """How many calls of the function have failed."""
+        self.timed_out = timed_out
+        """Whether the last call exceeded the policy's timeout."""
+
+    def __str__(self) -> str:
+        attempts = f"{self.attempts} attempt{'' if self.attempts == 1 else 's'}"
+        return f"the durable step {self.step!r} failed after {attempts}: " + ": ".join(filter(None, (self.error_type, self.message)))
+
+
+class Cancelled(Exception):
+    """A job with cleanup_timeout was cancelled. Its task may make further durable calls, and the job then ends as cancelled."""
+
+
 class ResultTruncated(Exception):
     """A job has succeeded, but its result exceeded 256 KiB or a proxy's limit, and was stored only in part."""
 

@@ -15,10 +15,18 @@ from typing import Any, Literal, ParamSpec, TypeVar, cast, overload
 
 from . import _background, _values
 from ._databases.bridge import run_inline
-from ._durable import AsyncCall, Call, Child, Signal, Startable, enclosing_run
+from ._durable.calls import AsyncCall, Call, Child, Signal, Startable, enclosing_run
+from ._durable.journal import Journal
+from ._durable.linger import Linger
+from ._durable.policy import Policy
+from ._durable.scheduler import Scheduler
+from ._durable.store import Store
 from ._granted import step_name, task_name
-from ._journal import Journal
-from ._wire import ITEM_HEADER, Duration, Message, duration, parse_timestamp, seconds, timestamp, to_base64
+from ._outcomes import Interrupted as Interrupted
+from ._outcomes import NonRetryable as NonRetryable
+from ._outcomes import RetryAfter as RetryAfter
+from ._outcomes import Snooze as Snooze
+from ._wire import ITEM_HEADER, Duration, Message, parse_timestamp, to_base64
 from .errors import JobFailed
 from .runs import StepItem
 
@@ -32,32 +40,6 @@ _MAX_CHECKPOINT_BYTES = 16 << 10
 _logger = logging.getLogger("carillon.task")
 if _logger.level == logging.NOTSET:
     _logger.setLevel(logging.INFO)
-
-
-class NonRetryable(Exception):
-    """Fails the job at once, whatever its retry policy."""
-
-
-class RetryAfter(Exception):
-    """Fails the attempt, and sets the delay before the next one, up to seven days."""
-
-    def __init__(self, delay: Duration, message: str = "") -> None:
-        super().__init__(message)
-        self.delay = min(seconds("delay", delay), 7 * 24 * 3600)
-
-
-class Snooze(Exception):
-    """Postpones the job by a duration, or until a time. Snoozing never makes it a dead letter."""
-
-    def __init__(self, until: Duration | datetime) -> None:
-        super().__init__(until)
-        self._carillon_message = (
-            {"until": timestamp("until", until)} if isinstance(until, datetime) else {"delay": duration("until", until)}
-        )
-
-
-class Interrupted(BaseException):
-    """Stops a task that must not continue. Like asyncio.CancelledError, it passes through `except Exception`."""
 
 
 class Execution:
@@ -105,7 +87,21 @@ class Execution:
         self._carillon_checkpoint: str = lease.get("progress", "")
         self._carillon_send_checkpoint = send_checkpoint
         self._carillon_list_items: Callable[[Message], Awaitable[Message]] | None = None
-        self._carillon_journal = Journal(self.id, self.cancelled, Interrupted)
+        self._carillon_uncounted_attempts: int = lease.get("uncountedAttempts", 0)
+        self._carillon_journal = Journal(lease, self.cancelled)
+        self._carillon_make_scheduler: Callable[[Journal], Scheduler] = lambda journal: Scheduler(journal, Store(), Linger())
+        self._carillon_schedulers: dict[None, Scheduler] = {}
+
+    @property
+    def _carillon_scheduler(self) -> Scheduler:
+        """Is made at the first durable call. If threads make one each, setdefault picks the same for all."""
+        made = self._carillon_schedulers
+        return made.get(None) or made.setdefault(None, self._carillon_make_scheduler(self._carillon_journal))
+
+    def attempts_left(self) -> int:
+        """Returns how many more attempts follow if this one fails. Suspensions, new steps and requeues use none."""
+        counted = 1 if self._carillon_journal.has_recorded else self.attempt - self._carillon_uncounted_attempts
+        return max(0, self.max_attempts - counted)
 
     @property
     def checkpoint(self) -> Any:
@@ -148,13 +144,24 @@ class Execution:
     def run(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
         """Calls function unless its result is stored, and returns the stored JSON as the function's return annotation declares.
 
-        An exception stores nothing, and a crash before the result is stored repeats the function. It cannot make durable calls.
+        An exception stores nothing, so use with_policy if the task catches it. A crash before the result is stored repeats the function.
+        It cannot make durable calls.
         """
-        with self._carillon_as_current():
-            return cast(_R, run_inline(Call(self._carillon_journal).run(name, functools.partial(function, *args, **kwargs))))
+        return StepRunner(self, None).run(name, function, *args, **kwargs)
 
     async def run_async(self, name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        return cast(_R, await AsyncCall(self._carillon_journal).run(name, functools.partial(function, *args, **kwargs)))
+        return await StepRunner(self, None).run_async(name, function, *args, **kwargs)
+
+    def with_policy(
+        self, *, max_attempts: int = 3, initial_backoff: Duration = 1, max_backoff: Duration | None = None, timeout: Duration | None = None
+    ) -> StepRunner:
+        """Returns run and run_async for steps that are retried on their own, as in job.with_policy(timeout=30).run("ship", ship, order).
+
+        The task sees no error until max_attempts calls have failed, or one has raised NonRetryable. That failure is stored, and every
+        attempt gets the same StepFailed. The delay doubles from initial_backoff up to max_backoff, by default an hour, unless the
+        function raises RetryAfter. At its timeout, an async function is cancelled, and a plain one is stopped once it runs Python code.
+        """
+        return StepRunner(self, Policy(max_attempts, initial_backoff, max_backoff, timeout))
 
     def durable_key(self) -> str:
         """In a function of run, returns an idempotency key that is the same in every attempt. once uses it by default."""
@@ -163,11 +170,11 @@ class Execution:
         return call.key()
 
     def sleep(self, name: str, until: Duration | datetime) -> None:
-        """Suspends the task for a duration, which counts from the first call, or until a time."""
-        run_inline(Call(self._carillon_journal).sleep(name, until))
+        """Suspends the task for a duration, which counts from the first call, or until a time. The past means no wait."""
+        run_inline(Call(self._carillon_scheduler).sleep(name, until))
 
     async def sleep_async(self, name: str, until: Duration | datetime) -> None:
-        await AsyncCall(self._carillon_journal).sleep(name, until)
+        await AsyncCall(self._carillon_scheduler).sleep(name, until)
 
     @overload
     def wait(self, signal: str, timeout: Duration | None = None) -> Any: ...
@@ -175,42 +182,42 @@ class Execution:
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
         """Suspends the task until it has the signal. Returns the payload, True if that is absent, or None at the timeout."""
-        return run_inline(Call(self._carillon_journal).wait(signal, timeout, payload_type))
+        return run_inline(Call(self._carillon_scheduler).wait(signal, timeout, payload_type))
 
     @overload
     async def wait_async(self, signal: str, timeout: Duration | None = None) -> Any: ...
     @overload
     async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
-        return await AsyncCall(self._carillon_journal).wait(signal, timeout, payload_type)
+        return await AsyncCall(self._carillon_scheduler).wait(signal, timeout, payload_type)
 
     def wait_any(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
         """Suspends the task until it has one of up to 100 signals. Returns the first, or None at the timeout."""
-        return run_inline(Call(self._carillon_journal).wait_any(name, signals, timeout))
+        return run_inline(Call(self._carillon_scheduler).wait_any(name, signals, timeout))
 
     async def wait_any_async(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
-        return await AsyncCall(self._carillon_journal).wait_any(name, signals, timeout)
+        return await AsyncCall(self._carillon_scheduler).wait_any(name, signals, timeout)
 
     def start(self, name: str, job: Startable[_R]) -> Child[_R]:
         """Creates a child from task.job(...) or a workflow. It is cancelled if this job ends first, other than as a dead letter."""
-        return run_inline(Call(self._carillon_journal).start(name, job))
+        return run_inline(Call(self._carillon_scheduler).start(name, job))
 
     async def start_async(self, name: str, job: Startable[_R]) -> Child[_R]:
-        return await AsyncCall(self._carillon_journal).start(name, job)
+        return await AsyncCall(self._carillon_scheduler).start(name, job)
 
     def gather(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
         """Suspends the task until all the children have ended. Returns a result or a JobFailed for each, in order."""
-        return run_inline(Call(self._carillon_journal).gather(children))
+        return run_inline(Call(self._carillon_scheduler).gather(children))
 
     async def gather_async(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
-        return await AsyncCall(self._carillon_journal).gather(children)
+        return await AsyncCall(self._carillon_scheduler).gather(children)
 
     def first(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
         """Suspends the task until one of up to 100 children has ended. Returns the first, or None at the timeout."""
-        return run_inline(Call(self._carillon_journal).first(name, children, timeout))
+        return run_inline(Call(self._carillon_scheduler).first(name, children, timeout))
 
     async def first_async(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
-        return await AsyncCall(self._carillon_journal).first(name, children, timeout)
+        return await AsyncCall(self._carillon_scheduler).first(name, children, timeout)
 
     @contextlib.contextmanager
     def _carillon_as_current(self) -> Iterator[None]:
@@ -220,6 +227,23 @@ class Execution:
             yield
         finally:
             running.reset(token)
+
+
+class StepRunner:
+    """Runs durable steps with the policy that was given to Execution.with_policy."""
+
+    def __init__(self, execution: Execution, policy: Policy | None) -> None:
+        self._execution = execution
+        self._policy = policy
+
+    def run(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        call = Call(self._execution._carillon_scheduler)
+        with self._execution._carillon_as_current():
+            return cast(_R, run_inline(call.run(name, functools.partial(function, *args, **kwargs), self._policy)))
+
+    async def run_async(self, name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
+        call = AsyncCall(self._execution._carillon_scheduler)
+        return cast(_R, await call.run(name, functools.partial(function, *args, **kwargs), self._policy))
 
 
 running: contextvars.ContextVar[Execution] = contextvars.ContextVar("carillon.execution")

@@ -51,6 +51,8 @@ class Options(TypedDict, total=False):
     attempt_timeout: Duration | None
     run_timeout: Duration | None
     """The time limit for a run of a workflow, which then stops its steps and becomes a dead letter."""
+    cleanup_timeout: Duration | None
+    """If the job is cancelled, its durable call raises Cancelled, and its task may run further steps for this long."""
     start_deadline: Duration | None
     """The job expires if it has not started this long after it was due."""
     lease: Duration | None
@@ -111,7 +113,7 @@ class Recurrence(TypedDict, total=False):
 
 
 _DURATIONS = {"first_delay", "max_delay", "max_elapsed", "attempt_timeout", "start_deadline", "lease", "retention", "debounce_max_wait"}
-_DURATIONS |= {"catch_up_window", "spread", "run_timeout"}
+_DURATIONS |= {"catch_up_window", "spread", "run_timeout", "cleanup_timeout"}
 _CRON_ONLY = ("zone", "gap", "repeat", "dialect", "exclude_dates", "exclude_weekdays", "exclude_cron")
 
 
@@ -236,6 +238,7 @@ def _take_every(given: dict[str, Any]) -> Message:
 _REVISIONS = {
     _camel_case(name): (revision, name)
     for revision, names in (
+        (5, ("cleanup_timeout",)),
         (4, ("run_timeout",)),
         (3, ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps", "supersede_retries", "strict_max_elapsed")),
         (2, ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed", "strict_overlap", "tag_id", "dialect")),
@@ -246,7 +249,8 @@ _REVISIONS = {
 
 def revision_needed(spec: Message) -> tuple[int, str]:
     """Returns the lowest API revision that understands all of spec, and the option that needs it."""
-    if any(step.get("when") == "STEP_CONDITION_CLEANUP" for step in spec.get("steps", ()) if isinstance(step, dict)):
-        return 4, 'when="cleanup"'
     fields = {*spec, *spec.get("retry", ()), *spec.get("schedule", {}).get("cron", ())}
-    return next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))
+    needed = next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))
+    if any(step.get("when") == "STEP_CONDITION_CLEANUP" for step in spec.get("steps", ()) if isinstance(step, dict)):
+        return max(needed, (4, 'when="cleanup"'))
+    return needed

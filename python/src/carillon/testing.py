@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shutil
 import subprocess
@@ -57,11 +58,16 @@ class Server:
         self._cleanup.callback(setattr, app, "client", app.client)
         app.client = self.client
 
-    def work(self, app: App, **options: Any) -> Worker:
-        """Connects an app and starts a worker for it in this process, so that tasks see the test's mocks. The options are Worker's."""
+    def work(self, app: App, *, force_replay: bool = False, **options: Any) -> Worker:
+        """Connects an app and starts a worker for it in this process, so that tasks see the test's mocks. The options are Worker's.
+
+        With force_replay, a task is replayed from the top after every durable call. If a replay does not reach all the recorded steps,
+        the job fails with an error that says so.
+        """
         self.connect(app)
-        defaults: dict[str, Any] = {"name": f"test-{len(self._workers) + 1}", "grace": 0, "wait_for_upgrade": 0}
+        defaults: dict[str, Any] = {"name": f"test-{len(self._workers) + 1}", "grace": 0, "wait_for_upgrade": 0, "linger": 0}
         worker = Worker(app, **(defaults | options))
+        worker._carillon_run.options = dataclasses.replace(worker._carillon_run.options, forces_replay=force_replay)
         run = self._cleanup.enter_context(ThreadPoolExecutor(1)).submit(worker.run)
         self._cleanup.callback(worker.stop)
         self._workers.append((worker, run))

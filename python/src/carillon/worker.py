@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
 from . import _loading, _logs, _resources, _signals, _threads
-from ._attempt import Attempt, Host
+from ._attempt import Attempt, AttemptOptions, Host
 from ._leases.channel import Config, LeaseProcess, PoolConfig
 from ._wire import Duration, Message, duration, seconds
 from .app import App
@@ -48,6 +48,8 @@ class Worker:
         cancellation or a lost lease.
     max_stuck: at this many stuck tasks, the worker shuts down and raises WorkerStuck. Default and maximum: all its slots. -1: never.
     wait_for_upgrade: how long a job with an unknown task or argument waits for a newer worker, up to 7 days.
+    linger: how long a task that waits in a durable call stays in memory before it is suspended, up to a minute. 0 turns that off.
+        One task is suspended sooner whenever the worker has no free slot.
     """
 
     def __init__(
@@ -67,6 +69,7 @@ class Worker:
         stuck_after: Duration | None = None,
         max_stuck: int | None = None,
         wait_for_upgrade: Duration = 3600,
+        linger: Duration = 1,
     ) -> None:
         if isinstance(queues, str):
             queues = [queues]
@@ -83,6 +86,8 @@ class Worker:
         upgrade_seconds = seconds("wait_for_upgrade", wait_for_upgrade)
         if upgrade_seconds > 7 * 24 * 3600:
             raise ValueError(f"wait_for_upgrade must be at most 7 days, but is {wait_for_upgrade}")
+        if seconds("linger", linger) > 60:
+            raise ValueError(f"linger must be at most a minute, but is {linger}")
         if lease is not None and not 1 <= seconds("lease", lease) <= 24 * 3600:
             raise ValueError(f"lease must be 1 second to 24 hours, but is {lease}")
         self.name = name or f"{re.sub(r'[^A-Za-z0-9.-]', '-', socket.gethostname())[:100]}-{os.getpid()}"
@@ -102,7 +107,7 @@ class Worker:
             max_stuck=math.inf if max_stuck == -1 else slots if max_stuck is None else _count("max_stuck", max_stuck, 1, slots),
             pool=None if processes is None else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, capture_logs),
         )
-        self._carillon_run = _Run(self, app, config, capture_logs, upgrade_seconds)
+        self._carillon_run = _Run(self, app, config, capture_logs, AttemptOptions(upgrade_seconds, seconds("linger", linger)))
 
     def run(self) -> None:
         """Works until stop is called or, in the main thread, until SIGTERM, SIGINT or SIGHUP. A second signal ends the grace period.
@@ -125,13 +130,13 @@ class Worker:
 class _Run:
     """The private state and methods of a Worker. They are kept apart, so that its subclasses can use any name."""
 
-    def __init__(self, worker: Worker, app: App, config: Config, capture_logs: bool, wait_for_upgrade: float) -> None:
+    def __init__(self, worker: Worker, app: App, config: Config, capture_logs: bool, options: AttemptOptions) -> None:
         self.load: Callable[[], App] | None = None  # Set by a command that knows how task processes can load the app.
+        self.options = options
         self._worker = worker
         self._app = app
         self._config = config
         self._capture_logs = capture_logs
-        self._wait_for_upgrade = wait_for_upgrade
         self._leases = LeaseProcess()
         self._attempts: dict[int, Attempt] = {}  # By the numbers that the lease process gives them.
         self._threads = _threads.Threads()
@@ -171,7 +176,7 @@ class _Run:
     async def _serve(self, executor: _threads.Executor | None) -> None:
         config = self._final_config()
         name = self._worker.name
-        host = Host(name, self._app, asyncio.get_running_loop(), self._wait_for_upgrade, self._leases.send_paced, self._finish)
+        host = Host(name, self._app, asyncio.get_running_loop(), self.options, self._leases.send_paced, self._finish)
         capture = _logs.Capture(host)
         if self._capture_logs and not config.pool:
             logging.root.addHandler(capture)
@@ -198,9 +203,7 @@ class _Run:
         """Adds what is known only when the worker runs."""
         if not self._config.pool:
             return dataclasses.replace(self._config, may_kill_worker=threading.current_thread() is threading.main_thread())
-        setup = pickle.dumps(
-            (self._worker.name, _loading.Loader(self._app, self.load), _logs.levels(), self._capture_logs, self._wait_for_upgrade)
-        )
+        setup = pickle.dumps((self._worker.name, _loading.Loader(self._app, self.load), _logs.levels(), self._capture_logs, self.options))
         return dataclasses.replace(self._config, pool=dataclasses.replace(self._config.pool, setup=setup))
 
     def _receive(self, host: Host, message: tuple[Any, ...]) -> None:
@@ -212,6 +215,9 @@ class _Run:
             case ("interrupt", number, reason):
                 if attempt := self._attempts.get(number):
                     attempt.interrupt(reason)
+            case ("suspend", number):
+                if attempt := self._attempts.get(number):
+                    attempt.give_up_slot()
             case ("stuck", number, text):
                 self._leases.send(("alive",))
                 if attempt := self._attempts.get(number):

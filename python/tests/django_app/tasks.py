@@ -41,6 +41,14 @@ def count_down(number):
 
 
 @task
+def sleep_in_transaction():
+    job = carillon.current()
+    with transaction.atomic():
+        job.run("write", lambda: connection.cursor().execute("INSERT INTO effects VALUES ('step')") and None)
+        job.sleep("pause", 60)
+
+
+@task
 def approve():
     job = carillon.current()
     for name in "ab":

@@ -9,11 +9,11 @@ It also supervises the task processes, if the worker has any, so their jobs do n
 The processes exchange tuples, in which a number identifies an attempt:
 
     from an attempt:      ("line", number, time, level, text), ("checkpoint", number, base64), ("waiting", number, 1 or -1),
-                          ("lost", number)
+                          ("lost", number), ("lingering", number, whether it is)
     to the worker:        ("start", number, lease), ("interrupt", number, reason), ("stuck", number, text), ("started", total),
-                          ("log", level, text), ("record", fields, was handled), ("exit", error or None)
+                          ("suspend", number), ("log", level, text), ("record", fields, was handled), ("exit", error or None)
     from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("stop",)
-    to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease)
+    to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease), ("interrupt", reason), ("suspend",)
     from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory), ("record", fields, was handled)
 
 Within the lease process, a runner also reports ("timeout", number) and ("fatal", error).

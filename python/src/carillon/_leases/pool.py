@@ -66,6 +66,11 @@ class Pool(Runner):
             if slot.lease is lease:
                 slot.interrupt(reason)
 
+    def suspend(self, lease: Lease) -> None:
+        for slot in self._busy:
+            if slot.lease is lease:
+                slot.suspend()
+
     def drain(self) -> None:
         for lease in list(self._waiting):
             self._release(lease)

@@ -22,6 +22,7 @@ from .channel import Config, receive
 from .claims import Claims
 from .heartbeats import Heartbeats
 from .lease import Lease, failure
+from .lingering import Lingering
 from .parent import Parent
 from .pool import Pool
 from .reporter import Reporter
@@ -60,6 +61,7 @@ class _Manager:
         )
         self._stuck = StuckTasks(config.stuck_after)
         self._upgrades = UpgradeWarning()
+        self._lingering = Lingering(self._runner.suspend)
         self._has_backlog = False
         self._numbers = itertools.count()
         self._running: dict[int, Lease] = {}  # including the prefetched
@@ -101,6 +103,9 @@ class _Manager:
                 self._running[number].checkpoint = data
             case ("waiting", number, change) if number in self._running:
                 self._running[number].awaited_results += change
+            case ("lingering", number, is_lingering) if number in self._running:
+                self._lingering.update(self._running[number], is_lingering)
+                self._free_slots()
             case ("lost", number) if number in self._running:
                 self._interrupt(self._running[number], self._running[number].why_ended())
             case ("timeout", number):
@@ -183,7 +188,15 @@ class _Manager:
             lease.next_heartbeat = -math.inf
         self._running[lease.number] = lease
         self._heartbeats.leases.add(lease)
-        self._runner.start(lease, granted)
+        # Durable steps check the lease themselves. time.monotonic is the same in all processes.
+        item = {**lease.reference, "workerEnforcesTimeout": True} if self._config.pool and lease.timeout < math.inf else lease.reference
+        heartbeat = {"worker": self._config.claim["worker"], "items": [item]}
+        self._runner.start(lease, granted | {"received": lease.renewed, "wasRepeated": was_repeated, "heartbeat": heartbeat})
+        self._free_slots()
+
+    def _free_slots(self) -> None:
+        """A worker without a free slot makes no claim, so it cannot know that no job needs one."""
+        self._lingering.free(len(self._running) if self._stops or self._error else len(self._running) - self._runner.slots() + 1)
 
     def _interrupt(self, lease: Lease, reason: Reason) -> None:
         if lease.number in self._running and (lease.reason is None or reason == "timeout"):
@@ -194,6 +207,7 @@ class _Manager:
     def _finish(self, lease: Lease, outcome: Message) -> None:
         """Reports even an attempt whose lease is lost. The server rejects that, but records it and stores its log."""
         self._running.pop(lease.number, None)
+        self._lingering.update(lease, False)
         self._stuck.returned(lease)
         lease.cancel_timer()
         self._unreported.add(lease)
@@ -222,6 +236,7 @@ class _Manager:
 
         self._claims.stop_exchanging()
         self._runner.drain()
+        self._free_slots()
         recovery = self._tasks.start(self._release_interrupted_claim())
         if stoppable():
             log.info("stopping: %d running tasks have %g seconds to finish", stoppable(), self._config.grace)

@@ -32,6 +32,10 @@ class Runner(abc.ABC):
     @abc.abstractmethod
     def interrupt(self, lease: Lease, reason: Reason) -> None: ...
 
+    @abc.abstractmethod
+    def suspend(self, lease: Lease) -> None:
+        """Asks a task that is lingering in a durable call to give up its slot."""
+
     def prefetch(self) -> int:
         """Returns how many further jobs it could start soon."""
         return 0
@@ -67,3 +71,6 @@ class InWorker(Runner):
 
     def interrupt(self, lease: Lease, reason: Reason) -> None:
         self._send("interrupt", lease.number, reason)
+
+    def suspend(self, lease: Lease) -> None:
+        self._send("suspend", lease.number)

@@ -67,8 +67,12 @@ class Slot:
     def interrupt(self, reason: Reason) -> None:
         if self.state is State.BUSY:
             self.state = State.INTERRUPTED
-            self._process.interrupt(reason)
+            self._process.control("interrupt", reason)
             self._after(_TIMEOUT_KILL_DELAY if reason == "timeout" else KILL_DELAY, self._process.kill)
+
+    def suspend(self) -> None:
+        if self.state is State.BUSY:
+            self._process.control("suspend")
 
     def close(self) -> None:
         """Ends the process after its task, and starts no other."""

@@ -15,7 +15,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ..execution import Reason
 from .channel import Decoder, frame
 
 _PROGRAM = """\
@@ -61,9 +60,10 @@ class TaskProcess:
         self._unsent += frame([message])
         self._write()
 
-    def interrupt(self, reason: Reason) -> None:
+    def control(self, *message: str) -> None:
+        """Sends a message that the process reads even while its task is running."""
         with contextlib.suppress(OSError):
-            self._control.send(frame([(reason,)]))
+            self._control.send(frame([message]))
 
     def end_input(self) -> None:
         """Lets the process exit normally."""

@@ -23,7 +23,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from .._attempt import NeedsUpgrade, active
-from .._journal import Suspended
+from .._durable.journal import Suspended
 from .._middleware import Manager
 from .._values import UnknownArgument
 from ..app import App

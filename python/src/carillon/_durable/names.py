@@ -1,0 +1,45 @@
+"""The names of the durable calls that an attempt has made."""
+
+from __future__ import annotations
+
+from .entries import Entries, kind_of
+from .requests import Request
+
+
+class Names:
+    def __init__(self, entries: Entries) -> None:
+        self._entries = entries
+        self._taken: set[str] = set()
+        self._history: list[str] = []
+        self._received: dict[str, int] = {}  # the length of the history when each outcome was released
+
+    def reserve(self, request: Request) -> str:
+        """Returns why a call cannot have its name, or else the empty string."""
+        name, entry = request.name, self._entries.by_name.get(request.name)
+        if name in self._taken:
+            advice = "give each call its own name"
+            if request.kind == "wait":
+                advice += ', and to wait for one signal repeatedly, use wait_any(f"round {n}", [signal], timeout)'
+            return f"the durable step {name!r} is used twice in one attempt; {advice}"
+        if entry and kind_of(entry) != request.kind:
+            return f"the durable step {name!r} is recorded as a {kind_of(entry)}, so a {request.kind} needs another name"
+        self._taken.add(name)
+        self._history.append(name)
+        return ""
+
+    def free(self, name: str) -> None:
+        self._taken.discard(name)
+
+    def note_received(self, request: Request) -> None:
+        self._received[request.name] = len(self._history)
+
+    def skipped(self) -> list[str]:
+        """Returns the entries that this attempt has not asked for."""
+        used = set(self._history)
+        return [name for name in self._entries.by_name if name not in used]
+
+    def is_last_word(self, name: str) -> bool:
+        """Reports whether no attempt has made a call after receiving a step's outcome. Such a call may have compensated for it."""
+        if self._received.get(name) != len(self._history):
+            return False
+        return all(self._entries.by_name[other]["position"] < self._entries.by_name[name]["finishOrder"] for other in self.skipped())

@@ -1,0 +1,75 @@
+"""The messages between a task's durable calls and its scheduler."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Literal
+
+from .._wire import Message
+
+Kind = Literal["run", "sleep", "wait", "child", "results"]
+"""The kind of the call's entry. A call that awaits the results of children has no entry of its own."""
+
+
+class State(enum.Enum):
+    NEW = enum.auto()
+    """It has no entry, and nothing has been done for it."""
+    RUNNING = enum.auto()
+    RECORDING = enum.auto()
+    RECORDED = enum.auto()
+    """Its entry is pending, or it has finished and awaits its turn."""
+
+
+@dataclass(frozen=True)
+class Permit:
+    """Lets a call run its function once."""
+
+    attempt: int
+    """The number of this call of the function, from 1."""
+
+
+Reply = Permit | list[Message] | BaseException
+"""The entries are the call's outcome, and an exception is for the call to raise."""
+
+
+@dataclass(eq=False)
+class Request:
+    """One durable call, from its beginning until it has its outcome."""
+
+    kind: Kind
+    name: str
+    item: Message | Exception = field(default_factory=dict)
+    """What to record, or why the call's arguments are invalid. Neither matters if the call is already recorded."""
+    children: list[str] = field(default_factory=list)
+    thread: int | None = None
+    """The thread that the call blocks, unless it is async."""
+    state: State = State.NEW
+    reply: Callable[[Reply], None] = lambda reply: None
+    precedes_cancellation: bool = False
+
+    @property
+    def names(self) -> list[str]:
+        """The entries that make up its outcome."""
+        return self.children if self.kind == "results" else [self.name]
+
+
+@dataclass
+class Activity:
+    """What a task's branches are doing apart from durable calls."""
+
+    is_settling: bool = False
+    """A thread has just received an outcome, and is about to act on it."""
+    is_deciding: bool = False
+    """A branch of a race has received an outcome and is still working, so it may be about to win."""
+    may_grow: bool = False
+    """The task is starting threads, and those that have made no durable call yet are invisible."""
+    work: list[str] = field(default_factory=list)
+    """Where branches that the task awaits are doing ordinary work."""
+    background: list[str] = field(default_factory=list)
+    """The same for branches that nothing awaits. They may belong to a library, and never end."""
+    timed: list[Request] = field(default_factory=list)
+    """The calls that race an ordinary timer."""
+    blocks_loop: bool = False
+    """A blocking call was made on an event loop."""

@@ -1,0 +1,246 @@
+"""Step policies, recorded failures, and cleaning up after a cancellation."""
+
+import asyncio
+import contextlib
+import itertools
+import threading
+import time
+from datetime import timedelta
+
+import pytest
+from support import HANG, eventually, outcomes_of
+from test_durable import DAY, task_group
+
+import carillon
+from carillon import current
+from carillon.testing import EPOCH
+
+
+def fail(error):
+    raise error
+
+
+def test_a_step_is_retried_with_its_key_and_backoff_and_the_task_sees_nothing(app, carillon_server):
+    calls = []
+
+    def ship():
+        calls.append((round((carillon_server.now() - EPOCH).total_seconds()), current().durable_key()))
+        return "label" if len(calls) == 5 else fail(carillon.RetryAfter(7) if len(calls) == 4 else OSError())
+
+    @app.task(retry=carillon.Retry(max_attempts=1))
+    def order():
+        return current().with_policy(max_attempts=5, initial_backoff=100, max_backoff=300).run("ship", ship)
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(1000)
+    assert job.result(0) == "label" and job.journal()[0].failures == 4
+    assert [when for when, _ in calls] == [0, 100, 300, 600, 607] and len({key for _, key in calls}) == 1
+
+
+def test_a_short_retry_delay_stays_in_memory(app, work):
+    errors = [OSError(), OSError()]
+
+    @app.task
+    def order():
+        return current().with_policy(initial_backoff=0.01).run("ship", lambda: fail(errors.pop()) if errors else "label")
+
+    work(app, linger=30)
+    assert (job := order.enqueue()).result(HANG) == "label" and outcomes_of(app.client, job) == ["succeeded"]
+
+
+@pytest.mark.parametrize(("error", "attempts"), [(OSError("naïve\0 <b>"), 3), (carillon.NonRetryable("naïve\0 <b>"), 1)])
+def test_every_attempt_gets_the_same_failure_and_a_requeue_never_ships_after_the_refund(app, carillon_server, error, attempts):
+    effects, seen = [], set()
+
+    @app.task
+    def order():
+        job = current()
+        try:
+            job.with_policy().run("ship", lambda: effects.append("ship") or fail(error))
+        except carillon.StepFailed as failed:
+            seen.add((failed.step, failed.message, failed.error_type, failed.attempts, failed.timed_out))
+            job.run("refund", effects.append, "refund")
+            job.sleep("settle", 60)
+            raise
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    for _ in range(2):
+        carillon_server.advance(3600)
+        with pytest.raises(carillon.JobFailed, match=f"is dead: the durable step 'ship' failed after {attempts} attempt"):
+            job.result(0)
+        job.requeue()
+    assert effects == ["ship"] * attempts + ["refund"]
+    assert seen == {("ship", "naïve\ufffd <b>", type(error).__name__, attempts, False)}
+
+
+@pytest.mark.parametrize("combine", [asyncio.gather, task_group])
+def test_a_requeue_repeats_the_step_whose_failure_ended_the_job(app, work, combine):
+    errors = [OSError()]
+
+    @app.task
+    async def order():
+        return await combine(current().with_policy(max_attempts=1).run_async("ship", lambda: fail(errors.pop()) if errors else "label"))
+
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="'ship' failed after 1 attempt: OSError"):
+        (job := order.enqueue()).result(HANG)
+    assert outcomes_of(app.client, job) == ["failed_final"]
+    job.requeue()
+    assert job.result(HANG) == ["label"]
+
+
+def test_a_function_is_stopped_at_its_timeout(app, work):
+    def spin():
+        while True:
+            with contextlib.suppress(Exception):
+                time.sleep(0.005)
+
+    @app.task
+    async def order():
+        steps, seen = current().with_policy(max_attempts=2, initial_backoff=0, timeout=0.05), []
+        for call in (steps.run_async("async", asyncio.Event().wait), asyncio.to_thread(steps.run, "plain", spin)):
+            with pytest.raises(carillon.StepFailed, match=r"timed out after 0\.05s") as failed:
+                await call
+            seen.append([failed.value.attempts, failed.value.timed_out])
+        return seen
+
+    work(app)
+    assert order.enqueue().result(HANG) == [[2, True]] * 2
+
+
+def test_a_stop_is_no_failure_of_the_step(app, work):
+    started = threading.Event()
+
+    @app.task
+    def order():
+        current().with_policy(max_attempts=1).run("ship", lambda: started.set() or (current().cancelled.wait(HANG) and fail(OSError())))
+
+    worker, job = work(app, concurrency=1), order.enqueue()
+    assert started.wait(HANG)
+    worker.stop()
+    eventually(lambda: outcomes_of(app.client, job) == ["released"])
+    assert job.journal() == []
+
+
+def test_the_limits_of_a_policy(app, work):
+    invalid = {
+        "max_attempts": (0, 1_000_001),
+        "initial_backoff": (-1, 7 * DAY + 1),
+        "max_backoff": [7 * DAY + 1],
+        "timeout": (0, 30 * DAY + 1),
+    }
+
+    @app.task(retry=carillon.Retry(max_attempts=1))
+    def limits():
+        for option, values in invalid.items():
+            for value in values:
+                with pytest.raises(ValueError, match=option):
+                    current().with_policy(**{option: value})
+        week = timedelta(days=7)
+        return current().with_policy(max_attempts=1_000_000, initial_backoff=week, max_backoff=week, timeout=30 * DAY).run("a", int)
+
+    work(app)
+    assert limits.enqueue().result(HANG) == 0
+
+
+def test_a_caught_error_without_a_policy_is_warned_of(app, work, caplog, queue):
+    @app.task
+    def order():
+        with contextlib.suppress(OSError):
+            current().run(queue, fail, OSError())
+        current().run("refund", int)
+
+    work(app)
+    order.enqueue().result(HANG)
+    assert f"the durable step {queue!r}: its function has failed" in caplog.text and "with_policy" in caplog.text
+
+
+def test_suspensions_and_new_steps_use_no_attempts(app, carillon_server):
+    left = []
+
+    @app.task(retry=carillon.Retry(max_attempts=3))
+    def order():
+        job = current()
+        for n in range(4):
+            job.sleep(str(n), 60)
+        left.append(job.attempts_left())
+        if len(left) == 2:
+            job.run("progress", int)
+            left.append(job.attempts_left())
+        raise OSError
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(3600)
+    assert left == [2, 1, 2, 1, 0] and job.state() == "dead"
+
+
+@pytest.mark.parametrize("force_replay", [False, True])
+def test_a_cancelled_task_cleans_up(app, carillon_server, force_replay, caplog):
+    effects, errors = [], [OSError()]
+
+    @app.task
+    def parcel():
+        current().wait("never")
+
+    @app.task(cleanup_timeout=2 * DAY)
+    async def order():
+        job = current()
+        await job.run_async("charge", effects.append, "charge")
+        child = await job.start_async("parcel", parcel.job())
+        retry = job.with_policy(initial_backoff=DAY).run_async("ship", fail, OSError())
+        waits = job.wait_async("approved"), job.sleep_async("timer", DAY), child.result_async(), retry
+        assert [type(error) for error in await asyncio.gather(*waits, return_exceptions=True)] == [carillon.Cancelled] * 4
+        await job.sleep_async("settle", DAY)
+        await job.run_async("refund", lambda: fail(errors.pop()) if errors else effects.append("refund"))
+
+    carillon_server.work(app, force_replay=force_replay)
+    job = order.enqueue()
+    carillon_server.advance(60)
+    job.cancel()
+    carillon_server.advance(60)
+    assert job.suspension().name == "settle"
+    carillon_server.advance(DAY)
+    assert job.state() == "cancelled" and effects == ["charge", "refund"]
+    assert "cancellation" in [entry.kind for entry in job.journal()]
+
+
+def test_a_running_function_finishes_and_the_next_call_raises_cancelled(app, work):
+    started, is_cancelled, traces = threading.Event(), threading.Event(), []
+
+    @app.task(cleanup_timeout=DAY)
+    def order():
+        job = current()
+        traces.append([job.run("charge", lambda: started.set() or is_cancelled.wait(HANG))])
+        try:
+            job.run("ship", traces[-1].append, "shipped")
+        except carillon.Cancelled:
+            traces[-1].append(job.run("refund", str, "refunded"))
+            job.sleep("settle", 0.2)
+            raise
+
+    work(app, linger=0)
+    job = order.enqueue()
+    assert started.wait(HANG)
+    job.cancel()
+    is_cancelled.set()
+    eventually(lambda: job.state() == "cancelled")
+    assert [trace for trace, _ in itertools.groupby(traces)] == [[True, "refunded"]]
+
+
+def test_a_cancel_can_skip_the_cleanup(app, carillon_server):
+    @app.task(cleanup_timeout=DAY)
+    def order():
+        try:
+            current().wait("approved")
+        finally:
+            current().run("refund", int)
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(1)
+    job.cancel(skip_cleanup=True)
+    carillon_server.advance(1)
+    assert job.state() == "cancelled" and [entry.name for entry in job.journal()] == ["approved"]

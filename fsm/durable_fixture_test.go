@@ -24,6 +24,25 @@ func durableRun(name, value string) *storagev1.JournalWrite {
 	return &storagev1.JournalWrite{Name: name, Kind: entryRun, Value: []byte(value)}
 }
 
+// durableFailure is a failed call of a function that may fail 3 times, and is retried after 5 s and then after 8 s.
+func durableFailure(name string, attempt uint32, nonRetryable bool) *storagev1.JournalWrite {
+	return &storagev1.JournalWrite{
+		Name: name, Failure: &storagev1.StepFailure{Attempt: attempt, Error: "no truck", NonRetryable: nonRetryable},
+		Policy: &storagev1.StepPolicy{MaxAttempts: 3, InitialBackoffMs: 5000, MaxBackoffMs: 8000},
+	}
+}
+
+func durableFinish(names ...string) *storagev1.JournalWrite {
+	return &storagev1.JournalWrite{Finish: names, FinishRows: MaxBatch}
+}
+
+// failedStepReport ends an attempt permanently, because of the failure of a function.
+func failedStepReport(e *storagev1.Execution, name string) *storagev1.Completion {
+	return &storagev1.Completion{
+		ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_FAILED_FINAL, FailedStep: name,
+	}
+}
+
 func durableSleep(name string, ms int64) *storagev1.JournalWrite {
 	return &storagev1.JournalWrite{Name: name, Kind: entrySleep, DelayMs: ms, HasDelay: true}
 }

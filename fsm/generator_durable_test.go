@@ -96,11 +96,24 @@ func (r *recorder) continueHandler(e *storagev1.Execution, journal []*storagev1.
 	if len(pending) > 0 && !r.oneIn(3) {
 		return reportCommand(awaitReport(e, r.oneIn(2), pending...))
 	}
+	if ReadMeta(r.s).Level >= StepOutcomeLevel && r.oneIn(3) {
+		return r.stepOutcome(e)
+	}
 	writes := []*storagev1.JournalWrite{
 		durableRun("charge", "paid"), durableSleep("settle", 30_000), durableWait("approved", pick[int64](r, 0, 20_000), "rejected"),
 		r.anyChild("a"), r.anyChild("b"), {Name: "first", Kind: entryWait, Children: []string{"a", "b"}},
 	}
 	return writesUnder(e, slices.DeleteFunc(writes, func(*storagev1.JournalWrite) bool { return r.oneIn(2) })...)
+}
+
+// stepOutcome draws one of the commands that need StepOutcomeLevel.
+func (r *recorder) stepOutcome(e *storagev1.Execution) *storagev1.Command {
+	suspension := awaitReport(e, false, "ship")
+	suspension.ReceivedOrder = new(uint32(1))
+	failure := func(attempt uint32) *storagev1.JournalWrite { return durableFailure("ship", attempt, r.oneIn(3)) }
+	return pick(r,
+		writesUnder(e, failure(1)), writesUnder(e, failure(1), failure(2)), writesUnder(e, failure(1), durableRun("ship", "sent")),
+		writesUnder(e, durableFinish("settle", "approved", "first", "ship")), reportCommand(failedStepReport(e, "ship")), reportCommand(suspension))
 }
 
 func (r *recorder) anyChild(name string) *storagev1.JournalWrite {

@@ -35,6 +35,7 @@ func TestModelOfDurableSteps(t *testing.T) {
 		"early signal", "repeated signal", "conflicting signal", "late signal", "resumed by a signal", "resumed by a child",
 		"suspended", "gathering", "wait already over", "replay done", "replay timed_out",
 		"child done", "child failed", "child cancelled", "orphan", "forgotten",
+		"call pending", "call failed", "call done", "finished together", "rival finished", "failed step forgotten",
 	} {
 		if isWholeRun && reached[situation] == 0 {
 			t.Errorf("the model never reached %q", situation)
@@ -47,6 +48,7 @@ func (m *modelTest) durableStep(*rapid.T) {
 	add := func(weight int, actions ...func()) { choices = append(choices, slices.Repeat(actions, weight)...) }
 	add(20, m.onExecution(m.runHandler, "ready", "leased"))
 	add(8, m.advance, m.onExecution(m.signal, "retrying", "leased"))
+	add(6, m.onExecution(m.failStep, "leased"), m.onExecution(m.finishEnded, "leased"), m.onExecution(m.race, "leased"))
 	add(4, m.create, m.claim, m.onExecution(m.complete, "leased"), m.onExecution(m.forget, "dead"),
 		m.onExecution(m.work(storagev1.Outcome_OUTCOME_SUCCEEDED), "ready"), m.onExecution(m.work(storagev1.Outcome_OUTCOME_FAILED_FINAL), "ready"))
 	add(2, m.onExecution(m.signal, storedStates...), m.onJob(m.signalEarly, "active", "paused"), m.onExecution(m.heartbeat, "leased"),
@@ -61,10 +63,11 @@ type entryView struct {
 	kind                       storagev1.JournalKind
 	name, state, source, value string
 	deadline                   int64
+	failures                   uint32
 }
 
 func viewOfEntry(e *storagev1.JournalEntry) entryView {
-	return entryView{e.Kind, e.Name, entryStateName(e), cmp.Or(e.ReceivedSignal, e.FinishedChild), string(e.Value), e.DeadlineMs}
+	return entryView{e.Kind, e.Name, entryStateName(e), cmp.Or(e.ReceivedSignal, e.FinishedChild), string(e.Value), e.DeadlineMs, e.Failures}
 }
 
 type modelEntry struct {
@@ -83,6 +86,11 @@ type modelJournal struct {
 	entries []*modelEntry
 	// isLost means that it was deleted with its tenant.
 	isLost bool
+	// failedStep is the function that a requeue forgets.
+	failedStep *modelEntry
+	// rivals are the sleeps and waits that finish before the first of the children in racing.
+	rivals []string
+	racing []*modelEntry
 }
 
 // journalOf returns the journal of an execution. That of a one-shot job stays the same if the job is rescheduled.
@@ -112,7 +120,7 @@ func (j *modelJournal) outcome(x *modelEntry, now int64) entryView {
 	})
 	v := x.entryView
 	switch {
-	case !x.isPending():
+	case !x.isPending(), x.kind == entryRun:
 	case len(sources) > 0:
 		first := slices.MinFunc(sources, func(a, b *modelEntry) int { return cmp.Compare(a.finishOrder, b.finishOrder) })
 		if v.state, v.source = "done", first.name; first.kind == entrySignal {
@@ -159,6 +167,9 @@ func (m *modelTest) drawWrite(j *modelJournal) *storagev1.JournalWrite {
 	if m.hasChildren {
 		writes = append(writes, durableChild("a"), durableChild("b"))
 	}
+	if m.level >= StepOutcomeLevel {
+		writes = append(writes, m.drawCall(j))
+	}
 	return choose(m, writes...)
 }
 
@@ -167,8 +178,11 @@ func (m *modelTest) record(e *modelExecution) {
 	if e.lease == nil {
 		return
 	}
+	m.recordWrite(e, m.drawWrite(m.journalOf(e)))
+}
+
+func (m *modelTest) recordWrite(e *modelExecution, w *storagev1.JournalWrite) {
 	j := m.journalOf(e)
-	w := m.drawWrite(j)
 	w.ExecutionId, w.Fencing = e.id.String(), e.lease.fencing
 	cmd := &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: []*storagev1.JournalWrite{w}}}
 	switch x := j.find(w.Name, false); {
@@ -178,6 +192,8 @@ func (m *modelTest) record(e *modelExecution) {
 	case w.Kind == entryChild && e.job.depth() == bound.MaxChildDepth:
 		m.expect(InvalidArgument, cmd)
 		return
+	case x == nil && w.Failure != nil, x != nil && x.isFurtherCall(w):
+		m.recordCall(j, x, cmd)
 	case x == nil:
 		m.addEntry(e, cmd)
 	default:
@@ -188,7 +204,11 @@ func (m *modelTest) record(e *modelExecution) {
 		x.entryView = want
 		m.reached["replay "+x.state]++
 	}
-	e.base, e.firstStart, e.lost = e.attempt-1, m.now, 0
+	m.noteProgress(e)
+}
+
+func (m *modelTest) noteProgress(e *modelExecution) {
+	e.base, e.firstStart, e.lost, m.journalOf(e).failedStep = e.attempt-1, m.now, 0, nil
 }
 
 func (m *modelTest) addEntry(e *modelExecution, cmd *storagev1.Command) {
@@ -233,16 +253,20 @@ func (m *modelTest) suspend(e *modelExecution, c *storagev1.Completion) {
 		}
 	}
 	e.awaited, e.awaitsAll = pending, c.AwaitsAll && !slices.ContainsFunc(pending, func(x *modelEntry) bool { return x.child == nil })
-	canFinish := func(x *modelEntry) bool { return j.outcome(x, m.now) != x.entryView }
+	canFinish := func(x *modelEntry) bool {
+		return j.outcome(x, m.now) != x.entryView || x.kind == entryRun && x.deadline <= m.now
+	}
 	switch {
 	case len(pending) == 0, !e.awaitsAll && len(pending) < len(c.Awaits), slices.ContainsFunc(pending, canFinish):
 		e.state = "ready"
 		m.reached["wait already over"]++
+		return
 	case e.awaitsAll && len(pending) > 1:
 		m.reached["gathering"]++
 	default:
 		m.reached["suspended"]++
 	}
+	m.noteRivals(j, pending)
 }
 
 func (e *modelExecution) isSuspended() bool { return e.state == "retrying" && len(e.awaited) > 0 }
@@ -334,6 +358,7 @@ func (m *modelTest) reportToParent(e *modelExecution) {
 	parent := e.job.parent
 	entries := m.journalOf(parent).entries
 	x := entries[slices.IndexFunc(entries, func(x *modelEntry) bool { return x.child == e.job })]
+	m.finishRivals(parent, x)
 	x.state = cmp.Or(map[string]string{"succeeded": "done", "cancelled": "cancelled"}[e.state], "failed")
 	x.value, x.finishedAt, x.finishOrder = e.result, m.now, m.next()
 	m.reached["child "+x.state]++
@@ -354,7 +379,9 @@ func (m *modelTest) checkJournals() {
 			got := ReadJournal(m.s, m.find(e))
 			expectEqual(m, "entries of "+e.id.JobID, len(got), len(want))
 			for i, x := range want {
-				expectEqual(m, "entry of "+e.id.JobID, viewOfEntry(got[i]), x.entryView)
+				if !m.journalOf(e).mayHaveFinished(e, x) {
+					expectEqual(m, "entry of "+e.id.JobID, viewOfEntry(got[i]), x.entryView)
+				}
 			}
 		}
 	}

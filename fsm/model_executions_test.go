@@ -160,6 +160,7 @@ func (m *modelTest) requeuedWith(e *modelExecution, order *storagev1.DeadLetterO
 	}
 	redefine()
 	e.revive()
+	m.forgetFailedStep(e)
 	return true
 }
 

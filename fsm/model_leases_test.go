@@ -204,6 +204,7 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 	}
 	l := e.lease
 	l.report, l.code, e.lost = c, okIf(!e.cancel || c.Outcome != storagev1.Outcome_OUTCOME_SUCCEEDED), 0
+	m.noteFailedStep(e, c)
 	switch delay := m.upgradeDelay(e, c); {
 	case e.cancel:
 		e.state = "cancelled"

@@ -129,6 +129,7 @@ func (m *modelTest) settleStep(s *modelStep) {
 func (m *modelTest) startItem(s *modelStep) {
 	if len(s.retries) > 0 {
 		s.retries[0].revive()
+		m.forgetFailedStep(s.retries[0])
 		s.configure(s.retries[0], slices.Index(s.items, s.retries[0]))
 		s.retries = s.retries[1:]
 		return

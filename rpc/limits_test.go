@@ -513,6 +513,8 @@ func limitEdges() map[string][]edge {
 		"batch_bytes": nil, "inflight_bytes": nil, "refused_bytes": nil, "turns": nil, "parts": nil, "apply_file": nil,
 		// Tested with the calls that they apply to, in package fsm and in package roster.
 		"journal": nil, "journal_names": nil, // journal_test.go, and durable_limits_test.go in package fsm
+		"journal_margin": nil, "step_policy": nil, "step_error": nil, // journal_failures_test.go
+		"awaited_names": nil, "child_rivals": nil, // journal_await_test.go, and durable_outcomes_test.go in package fsm
 		"waiters": nil, "mask_paths": nil, "cancel_tasks": nil, "listed_workers": nil, "explained_runs": nil, "view_pages": nil, "dead_groups": nil,
 		// Tested in drain_test.go and executions_test.go.
 		"shed_after": nil, "payload_page": nil,

@@ -42,7 +42,7 @@
 //
 // # Durable steps
 //
-// In some runs, handlers record steps, wait for signals, gather children and sleep (journals.go, journal_checks.go).
+// In some runs, handlers record steps, wait for signals, gather children, sleep and retry a function (journals.go, journal_checks.go).
 //
 // # Checks
 //

@@ -45,7 +45,13 @@ func isPending(x *storagev1.JournalEntry) bool {
 // journalCommand updates the journals with an accepted command.
 func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
 	for i, w := range cmd.GetJournalWrites().GetItems() {
-		if r.Items[i].Refusal == nil {
+		switch {
+		case r.Items[i].Refusal != nil:
+		case len(w.Finish) > 0:
+			in.finished(w)
+		case w.Name == flakyStep:
+			in.called(w, r.Items[i])
+		default:
 			in.recorded(w, r.Items[i])
 		}
 	}
@@ -96,6 +102,57 @@ func (in *entry) recorded(w *storagev1.JournalWrite, item fsm.Item) {
 		in.c.fail("J2: shard %d: {%v} got the deadline %d at %d", in.shard, w, x.DeadlineMs, in.stampMS)
 	case (was == nil || isPending(was)) && (w.HasDelay || len(w.Signals) > 0):
 		in.checkWait(j, x, was == nil)
+	}
+}
+
+// called checks J1 for the function with a policy: each failure is counted once, and its outcome is final. J2 is about its backoff.
+func (in *entry) called(w *storagev1.JournalWrite, item fsm.Item) {
+	j := in.journal(w.ExecutionId)
+	was, x := j.entries[w.Name], item.Entry.CloneVT()
+	isNew := was == nil || isPending(was) && (w.Failure == nil || w.Failure.Attempt > was.Failures)
+	state, failures, deadlineMS := storagev1.JournalState_JOURNAL_STATE_DONE, was.GetFailures(), int64(0)
+	switch {
+	case item.Duplicate == isNew, !isNew && !proto.Equal(was, x):
+		in.c.fail("J1: shard %d: {%v} got {%v} after {%v}", in.shard, w, x, was)
+		return
+	case !isNew:
+		return
+	case w.Failure == nil:
+		x.Value = slices.Clone(w.Value) // it is not sent back
+	case failures+1 < w.Policy.MaxAttempts:
+		state, failures, deadlineMS = storagev1.JournalState_JOURNAL_STATE_PENDING, failures+1, in.stampMS+w.Policy.InitialBackoffMs
+	default:
+		state, failures = storagev1.JournalState_JOURNAL_STATE_FAILED, failures+1
+		in.c.count(functionFailed)
+	}
+	j.entries[w.Name] = x
+	if x.State != state || x.Failures != failures || x.DeadlineMs != deadlineMS {
+		in.c.fail("J2: shard %d: {%v} got {%v} at %d, after {%v}", in.shard, w, x, in.stampMS, was)
+	}
+}
+
+// finished checks J2 for the sleeps and waits that one write has finished: they have ended, and are in the order of their events.
+func (in *entry) finished(w *storagev1.JournalWrite) {
+	j := in.journal(w.ExecutionId)
+	j.lease.HasJournal = true
+	var lastMS int64
+	for _, x := range fsm.ReadAwaitedEntries(in.rows, j.lease, w.Finish, in.stampMS).Finished {
+		if x.ChildJobId != "" || !isPending(j.entries[x.Name]) {
+			continue
+		}
+		j.entries[x.Name] = x
+		in.checkWait(j, x, false)
+		atMS := x.DeadlineMs
+		if x.ReceivedSignal != "" {
+			atMS = j.signals[x.Name]
+		}
+		if atMS < lastMS {
+			in.c.fail("J2: shard %d: {%v} of %s ended at %d, but follows one that ended at %d", in.shard, x, j.lease.JobId, atMS, lastMS)
+		}
+		if lastMS != 0 {
+			in.c.count(waitsFinishedTogether)
+		}
+		lastMS = atMS
 	}
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +14,9 @@ const durablePrefix = "job-durable-"
 
 // The handler waits for approvalSignal without a timeout, and for hurrySignal with one.
 const approvalSignal, hurrySignal = "approved", "hurry"
+
+// flakyStep is the function with a retry policy.
+const flakyStep = "notify"
 
 func isDurable(e *storagev1.Execution) bool {
 	return strings.HasPrefix(e.JobId, durablePrefix) && e.OneShot && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
@@ -64,7 +68,7 @@ func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
 	child := func(name string) *storagev1.JournalWrite {
 		return &storagev1.JournalWrite{Name: name, Kind: storagev1.JournalKind_JOURNAL_KIND_CHILD, Child: w.dueSoon("", "")}
 	}
-	return [][]*storagev1.JournalWrite{{
+	stages := [][]*storagev1.JournalWrite{{
 		{Name: "charge", Kind: storagev1.JournalKind_JOURNAL_KIND_RUN, Value: strconv.AppendUint(nil, e.Fencing, 10)},
 		{Name: approvalSignal, Kind: wait, Signals: []string{approvalSignal}},
 	}, {
@@ -73,6 +77,23 @@ func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
 		{Name: "settle", Kind: storagev1.JournalKind_JOURNAL_KIND_SLEEP, HasDelay: true, DelayMs: w.c.between(0, 2000)},
 		{Name: hurrySignal, Kind: wait, Signals: []string{hurrySignal}, HasDelay: true, DelayMs: w.c.between(0, 1000)},
 	}}
+	if w.c.atLevel(fsm.StepOutcomeLevel) {
+		stages = append(stages, []*storagev1.JournalWrite{w.callFlaky(e)})
+	}
+	return stages
+}
+
+// callFlaky returns the outcome of the next call of a function that often fails. A real handler would have loaded its entry.
+func (w *crew) callFlaky(e *storagev1.Execution) *storagev1.JournalWrite {
+	call := &storagev1.JournalWrite{
+		Name: flakyStep, Policy: &storagev1.StepPolicy{MaxAttempts: 2, InitialBackoffMs: w.c.between(0, 500), MaxBackoffMs: 500},
+	}
+	if w.c.rng.IntN(3) == 0 {
+		call.Kind, call.Value = storagev1.JournalKind_JOURNAL_KIND_RUN, []byte("sent")
+	} else {
+		call.Failure = &storagev1.StepFailure{Attempt: w.c.model.journalOf(fsm.IdentityOf(e)).entries[flakyStep].GetFailures() + 1}
+	}
+	return call
 }
 
 // durableAttempt is one attempt of the durable handler. It sends every write again instead of loading the journal.
@@ -91,12 +112,16 @@ func (w *crew) workDurably(shard uint32, e *storagev1.Execution) {
 
 // record runs the stages until one has to wait. After the last, the attempt ends like that of any other job.
 func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
-	for _, w := range stages[0] {
+	writes := (&storagev1.JournalWrites{Items: stages[0]}).CloneVT() // a stage may be sent again
+	for _, w := range writes.Items {
 		w.ExecutionId, w.Fencing = fsm.ExecutionID(a.lease), a.lease.Fencing
 	}
-	a.send(a.job.shard, &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: stages[0]}}, func(r fsm.Result) {
+	a.send(a.job.shard, &storagev1.Command{JournalWrites: writes}, func(r fsm.Result) {
 		switch pending, hasLease := a.pendingAfter(r); {
 		case !hasLease, a.c.chance(20): // or the worker dies
+		case len(pending) > 1 && a.c.atLevel(fsm.StepOutcomeLevel) && a.c.rng.IntN(2) == 0:
+			a.linger(pending, stages)
+			return
 		case len(pending) > 0:
 			a.suspend(pending)
 		case len(stages) > 1:
@@ -106,6 +131,19 @@ func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
 			a.work(a.job.shard, a.lease)
 		}
 		a.running = false
+	})
+}
+
+// linger keeps the lease for a while, finishes what has ended as AwaitJournal would, and repeats the stage.
+func (a *durableAttempt) linger(names []string, stages [][]*storagev1.JournalWrite) {
+	c, id := a.c, fsm.IdentityOf(a.lease)
+	if slices.Contains(names, hurrySignal) {
+		c.after(c.between(0, second), func() { a.signal(id, hurrySignal) })
+	}
+	finish := &storagev1.JournalWrite{ExecutionId: id.String(), Fencing: a.lease.Fencing, Finish: names, FinishRows: uint32(2 * len(names))}
+	c.after(c.between(0, 2*second), func() {
+		cmd := &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: []*storagev1.JournalWrite{finish}}}
+		a.send(a.job.shard, cmd, func(fsm.Result) { a.record(stages) })
 	})
 }
 

@@ -2,7 +2,10 @@ package sim
 
 import "testing"
 
-var journalKinds = []Kind{durableJobSucceeded, signalledEarly, waitTimedOut, childrenGathered, suspensionCrossedSplit, suspensionCrossedElection}
+var journalKinds = []Kind{
+	durableJobSucceeded, signalledEarly, waitTimedOut, waitsFinishedTogether, functionFailed, childrenGathered, suspensionCrossedSplit,
+	suspensionCrossedElection,
+}
 
 func TestDurableStepsSurviveFaults(t *testing.T) {
 	runUntilReached(t, journalKinds, func(cfg *Config) { cfg.journals = true })

@@ -134,6 +134,8 @@ const (
 	durableJobSucceeded
 	signalledEarly
 	waitTimedOut
+	waitsFinishedTogether
+	functionFailed
 	childrenGathered
 	suspensionCrossedSplit
 	suspensionCrossedElection
@@ -180,7 +182,8 @@ func (k Kind) String() string {
 		"leasing advances of older releases", "waits for a newer worker", "claims that waited at another node",
 		"timers leased by a pick", "timers leased under a limit", "postponed spills", "jobs that the stopped clock kept from being missed",
 		"spills from a full due set", "takeovers during a postponed spill", "splits during a postponed spill", "levels raised with a backlog",
-		"durable jobs succeeded", "signals before the first attempt", "waits timed out", "parents resumed by their children",
+		"durable jobs succeeded", "signals before the first attempt", "waits timed out", "sleeps and waits finished together",
+		"functions that failed permanently", "parents resumed by their children",
 		"suspensions across a split", "suspensions across an election",
 	}[k]
 }

@@ -35,7 +35,7 @@ func (t *Table) Suspend(e *storagev1.Execution, names []string, all bool) (*stor
 		s.Signals, s.MoreSignals = s.Signals[:bound.MaxWaitSources], true
 	}
 	if len(awaited)+len(j.Awaited) > 0 {
-		j.Awaited, j.AwaitsAll = sortedSet(awaited), all
+		j.Awaited, j.AwaitsAll, j.Rivals = sortedSet(awaited), all, j.rivalsAmong(pending)
 		j.Save()
 	}
 	s.Children = uint32(len(j.Awaited))

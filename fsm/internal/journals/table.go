@@ -147,6 +147,7 @@ func (t *Table) ReportToParent(e *storagev1.Execution) {
 	if !rows.IsPendingChild(entry) || entry.ChildJobId != e.JobId {
 		return
 	}
+	j.finishRivals(entry.Position)
 	j.describeOutcome(entry, e)
 	j.Finish(entry)
 	if i, isAwaited := slices.BinarySearch(j.Awaited, entry.Position); isAwaited {

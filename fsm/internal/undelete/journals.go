@@ -125,6 +125,9 @@ func (rs *Restorer) putJournal(e *storagev1.Execution, saved *storagev1.SavedExe
 		e.Parent.Reported = true
 	}
 	isUnchanged := index != nil && index.LastPosition == saved.JournalIndex.GetLastPosition()
+	if !isUnchanged && rs.Tx.Meta.Level >= bound.StepOutcomeLevel {
+		e.FailedStep, e.ReceivedOrder = "", nil // later entries may have compensated for the failure
+	}
 	if s := e.Suspension; a != resume || e.State != retrying {
 		e.Suspension = nil
 	} else if s != nil && (!isUnchanged || s.Name == "" || s.Children > 0) {

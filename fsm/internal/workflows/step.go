@@ -169,6 +169,7 @@ func (s step) retryItems() {
 		} else {
 			s.Executions.Journals.Revive(e)
 		}
+		s.Executions.Journals.ForgetFailedStep(e)
 		s.Events.Emit(storagev1.EventType_EVENT_TYPE_REQUEUED, e)
 		s.admit(keys.ParseStep(e.Discriminator).Item, e)
 	}

@@ -163,6 +163,8 @@ type JournalIndex struct {
 	// The sorted positions of the pending children that the latest suspension waits for, and whether it needs all of them.
 	Awaited   []uint32 `protobuf:"varint,6,rep,packed,name=awaited,proto3" json:"awaited,omitempty"`
 	AwaitsAll bool     `protobuf:"varint,7,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	// Level 5. The sleeps and waits that race the awaited children. Those that have ended are finished before the first child is.
+	Rivals []string `protobuf:"bytes,20,rep,name=rivals,proto3" json:"rivals,omitempty"`
 	// Set if the execution has ended and is not a dead letter, so that its children must stop.
 	Stopped bool `protobuf:"varint,8,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// Set while children are being cancelled, which continues at the entry with the name cancel_from.
@@ -253,6 +255,13 @@ func (x *JournalIndex) GetAwaitsAll() bool {
 		return x.AwaitsAll
 	}
 	return false
+}
+
+func (x *JournalIndex) GetRivals() []string {
+	if x != nil {
+		return x.Rivals
+	}
+	return nil
 }
 
 func (x *JournalIndex) GetStopped() bool {
@@ -896,7 +905,7 @@ var File_carillon_storage_v1_journal_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\x84\x03\n" +
+	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\x9c\x03\n" +
 	"\fJournalIndex\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
@@ -907,7 +916,8 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\x10pending_children\x18\x05 \x01(\rR\x0fpendingChildren\x12\x18\n" +
 	"\aawaited\x18\x06 \x03(\rR\aawaited\x12\x1d\n" +
 	"\n" +
-	"awaits_all\x18\a \x01(\bR\tawaitsAll\x12\x18\n" +
+	"awaits_all\x18\a \x01(\bR\tawaitsAll\x12\x16\n" +
+	"\x06rivals\x18\x14 \x03(\tR\x06rivals\x12\x18\n" +
 	"\astopped\x18\b \x01(\bR\astopped\x12\x1e\n" +
 	"\n" +
 	"cancelling\x18\t \x01(\bR\n" +

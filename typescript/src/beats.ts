@@ -153,6 +153,7 @@ export class Beats {
       workerEnforcesTimeout: e.enforcesTimeout,
     }));
     const timeoutMs = Math.min(...executions.map(interval)) * (7 / 8);
+    const sentAt = performance.now();
     try {
       const answer = await carillon.workers.heartbeat({ worker: config.name, items }, { signal: this.#work, timeoutMs });
       const silent: Delivery[] = [];
@@ -164,7 +165,7 @@ export class Beats {
           silent.push(executions[i]!);
           error = failed;
         } else {
-          this.#beaten(executions[i]!, result, news[i]);
+          this.#beaten(executions[i]!, result, news[i], sentAt);
         }
       });
       this.#heard(executions, silent, error);
@@ -199,7 +200,7 @@ export class Beats {
   }
 
   /** Does what the answer to a heartbeat asks for. */
-  #beaten(e: Delivery, result: HeartbeatResult, news: Uint8Array | undefined): void {
+  #beaten(e: Delivery, result: HeartbeatResult, news: Uint8Array | undefined, sentAt: number): void {
     if (result.error) {
       this.#worker.config.logger.warn("heartbeat refused", { execution: e.id, error: CarillonError.fromItem(result.error) });
       return;
@@ -209,6 +210,7 @@ export class Beats {
       this.#interrupt(e, new Interrupted("lost"));
       return;
     }
+    e.renewedAt = Math.max(e.renewedAt, sentAt);
     if (e.news === news) {
       e.news = undefined;
     }

@@ -1,6 +1,7 @@
 /** The library's own state of an execution. Middleware and handlers never see it, so they can store any name on the `Execution`. */
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import type { Journal } from "./durable/journal.js";
+import type { HandlerScope } from "./durable/store.js";
 import type { Execution } from "./execution.js";
 import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
@@ -50,6 +51,20 @@ export class Delivery {
   journal: Journal | undefined;
   /** Is set while a worker runs the handler. */
   newJournal: (() => Journal) | undefined;
+  /** Is unset on a platform other than Node.js. */
+  scope: HandlerScope | undefined;
+  /** Ends the call of the handler with an error, without waiting for it. */
+  abandonHandler: (error: Error) => void = () => {};
+  /** The worker's option. */
+  lingerMs = 0;
+  /** Is set by a test, to end the attempt before each new outcome of a durable call. */
+  forcesReplay = false;
+  /** The step whose failure has ended the handler, if a requeue may call it again. */
+  failedStep: string | undefined;
+  /** How many of the earlier attempts do not count towards the limit. */
+  uncountedAttempts: number;
+  /** When the latest claim or heartbeat that the server accepted was sent, on the clock of performance.now. */
+  renewedAt = 0;
 
   constructor(execution: Execution, lease: Lease, log: AttemptLog) {
     this.execution = execution;
@@ -58,6 +73,7 @@ export class Delivery {
     this.attempt = lease.attempt;
     this.token = lease.leaseToken;
     this.leaseMs = Math.max(1000, lease.leaseLength ? durationMs(lease.leaseLength) : 0);
+    this.uncountedAttempts = lease.uncountedAttempts;
     this.log = log[linesKey];
     this.timeoutAt = lease.attemptTimeout && performance.now() + durationMs(lease.attemptTimeout);
   }
@@ -70,6 +86,11 @@ export class Delivery {
 
   get isSuspended(): boolean {
     return this.journal?.calls.isSuspended ?? false;
+  }
+
+  /** A change to the journal makes this attempt the first that counts. */
+  noteProgress(): void {
+    this.uncountedAttempts = this.attempt - 1;
   }
 
   openJournal(): Journal | undefined {

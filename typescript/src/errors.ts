@@ -134,7 +134,14 @@ export class NeedsNewerWorker extends Error {
   }
 }
 
-brand({ CarillonError, UnauthenticatedError, PermissionDeniedError, NeedsNewerWorker });
+/** Fails an attempt that the server is too old for. Like the error above, it makes the job wait for the upgrade. */
+export class NeedsNewerServer extends NeedsNewerWorker {
+  constructor(message: string) {
+    super("", message);
+  }
+}
+
+brand({ CarillonError, UnauthenticatedError, PermissionDeniedError, NeedsNewerWorker, NeedsNewerServer });
 
 /** Returns an error of the most specific class for its code. */
 function newError(message: string, code: Code, details: Details): CarillonError {

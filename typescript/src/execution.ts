@@ -3,7 +3,7 @@ import { timestampDate } from "@bufbuild/protobuf/wkt";
 import { brand } from "./brand.js";
 import { Delivery, loggerOf } from "./delivery.js";
 import type { Journal } from "./durable/journal.js";
-import type { Child, OutcomeOf, SignalWaitOptions, Stored } from "./durable/types.js";
+import type { Child, OutcomeOf, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
 import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
@@ -102,8 +102,9 @@ type ChildOptions = Omit<JobOptions, "id" | "tenant" | "uniqueKey" | "debounceKe
  * One delivery to a handler.
  *
  * `run`, `sleep`, `wait`, `waitAny`, `start`, `gather` and `first` are durable calls. Every attempt runs the handler from the top, and
- * a call whose name is in the execution's journal returns the recorded outcome. A call that has to wait throws `Suspended`, which ends
- * the attempt and frees its slot. Calls may be combined with `Promise.all`, but not raced.
+ * a call whose name is in the execution's journal returns the recorded outcome. Outcomes arrive in the same order in every attempt, so
+ * calls may be combined with `Promise.all`, `Promise.race` and `Promise.any`. When every branch has to wait, the waiting calls throw
+ * `Suspended`, which ends the attempt and frees its slot.
  */
 export class Execution {
   /** The same for all attempts. */
@@ -212,8 +213,14 @@ export class Execution {
    * nothing. A crash before the result is stored repeats the function, so it receives a stable idempotency key, which `once` uses by
    * default. The function must not make or await durable calls.
    */
-  run<Result>(name: string, fn: (key: string) => Result): Promise<Stored<Awaited<Result>>> {
-    return durable(this, (journal) => journal.run(name, fn));
+  run<Result>(name: string, fn: (key: string) => Result): Promise<Stored<Awaited<Result>>>;
+  /**
+   * With a policy, the step calls a function that fails again, with the same key. When the attempts are used up, or the error is
+   * `NonRetryable`, it records the failure and throws `StepFailed`. The signal is aborted at the policy's timeout, and with the handler's.
+   */
+  run<Result>(name: string, fn: (key: string, signal: AbortSignal) => Result, policy: RunPolicy): Promise<Stored<Awaited<Result>>>;
+  run(name: string, fn: (key: string, signal: AbortSignal) => unknown, policy?: RunPolicy): Promise<unknown> {
+    return durable(this, (journal) => journal.run(name, fn, policy));
   }
 
   /** Suspends the handler until a time, or for a number of milliseconds from the first attempt that gets here. */
@@ -242,8 +249,12 @@ export class Execution {
   start(name: string, what: Kind<unknown, unknown> | Kind<void, unknown> | PlainJob, args?: unknown, options?: ChildOptions): Promise<Child> {
     return durable(this, (journal) =>
       "job" in what
-        ? journal.start(name, what.job(args as never, options), (bytes) => what[decodeResultKey](bytes, `child "${name}"`, loggerOf(this)))
-        : journal.start(name, what),
+        ? journal.start(
+            name,
+            () => what.job(args as never, options),
+            (bytes) => what[decodeResultKey](bytes, `child "${name}"`, loggerOf(this)),
+          )
+        : journal.start(name, () => what),
     );
   }
 
@@ -255,6 +266,20 @@ export class Execution {
   /** Suspends the handler until one of up to 100 children has ended, and returns its outcome, or undefined at the timeout. */
   first<C extends Child>(name: string, children: readonly C[], options: { timeoutMs?: number } = {}): Promise<OutcomeOf<C> | undefined> {
     return durable(this, (journal) => journal.first(name, children, options));
+  }
+
+  /**
+   * How many more attempts follow if this one fails. Suspensions use none, and each new journal entry gives the job a fresh set, so it
+   * differs from `maxAttempts - attempt`.
+   */
+  get attemptsLeft(): number {
+    const { lease, uncountedAttempts } = this[deliveryKey];
+    return Math.max(0, lease.maxAttempts - (lease.attempt - uncountedAttempts));
+  }
+
+  /** Stores a value of the program's own under this name. It has no effect on the attempt. */
+  set attemptsLeft(value: number) {
+    Object.defineProperty(this, "attemptsLeft", { value, writable: true, enumerable: true, configurable: true });
   }
 
   /** Whether a durable call has suspended the attempt. Middleware sees such an attempt return, and the job continues later. */
@@ -304,7 +329,7 @@ function durable<T>(execution: Execution, call: (journal: Journal) => Promise<un
   if (journal === undefined) {
     return Promise.reject(new TypeError("a durable call needs an attempt that a worker is running; in a test, use the server of /testing"));
   }
-  return journal.calls.begin(() => call(journal)) as Promise<T>;
+  return journal.begin(() => call(journal)) as Promise<T>;
 }
 
 brand({ NonRetryable, RetryAfter, Snooze, Release, Interrupted, TimedOut, Execution });

@@ -2,7 +2,8 @@
 export type { Token, TokenOptions } from "./auth.js";
 export { Carillon, type ConnectOptions } from "./client.js";
 export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
-export { ChildFailed, Suspended, type Child, type ChildOutcome, type SignalWaitOptions, type Stored } from "./durable/types.js";
+export { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
+export type { Child, ChildOutcome, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
 export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 export type { StepItem } from "./execution.js";

@@ -47,6 +47,8 @@ export class AttemptLog {
 export class LogLines {
   /** Is called for each message. While it is unset, messages are discarded. */
   onLines: (() => void) | undefined;
+  /** Is set while a replay repeats what an earlier attempt has logged. */
+  isMuted = false;
 
   /** The lines that the server has not acknowledged. If there are too many, the oldest of the tail are dropped. */
   #head: Entry[] = [];
@@ -83,7 +85,7 @@ export class LogLines {
   }
 
   write(level: LogLevel, message: string, fields?: Record<string, unknown>): void {
-    if (this.onLines === undefined) {
+    if (this.onLines === undefined || this.isMuted) {
       return;
     }
     const time = timestampFromMs(Date.now());

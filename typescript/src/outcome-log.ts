@@ -1,4 +1,6 @@
 import type { Delivery } from "./delivery.js";
+import { Cancelled } from "./durable/types.js";
+import { NeedsNewerServer } from "./errors.js";
 import { LogLevel } from "./gen/carillon/v1/execution_pb.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { causes, traceOf } from "./outcome.js";
@@ -27,10 +29,10 @@ export class OutcomeLog {
       if (reason !== undefined) {
         this.#logger.warn("result unavailable: the job succeeds, but its result cannot be encoded", { ...e.logFields, reason });
       }
-    } else if (outcome.case === "failed") {
+    } else if (outcome.case === "failed" && !(thrown instanceof Cancelled)) {
       const { error, nonRetryable, waitForUpgrade } = outcome.value;
       if (waitForUpgrade) {
-        this.#warnOfUpgrade(e, error);
+        this.#warnOfUpgrade(e, error, thrown instanceof NeedsNewerServer ? "server" : "worker");
         if (e.attempt <= 1) {
           return; // Waiting uses no attempt, so a later one suggests that the server fails the job instead.
         }
@@ -43,7 +45,7 @@ export class OutcomeLog {
     }
   }
 
-  #warnOfUpgrade(e: Delivery, error: string): void {
+  #warnOfUpgrade(e: Delivery, error: string, outdated: "server" | "worker"): void {
     const now = performance.now();
     for (const [kind, at] of this.#warned) {
       if (now - at < intervalMs) {
@@ -54,7 +56,7 @@ export class OutcomeLog {
     const fields = e.logFields;
     if (!this.#warned.has(fields.task) && this.#warned.size < maxKinds) {
       this.#warned.set(fields.task, now);
-      this.#logger.warn("the job waits for a newer worker", { ...fields, error });
+      this.#logger.warn(`the job waits for a newer ${outdated}`, { ...fields, error });
     }
   }
 }

@@ -2,7 +2,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Delivery } from "./delivery.js";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
-import { Suspended } from "./durable/types.js";
+import { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
 import { NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, Release, RetryAfter, Snooze } from "./execution.js";
 import { awaitedKey } from "./keys.js";
@@ -81,7 +81,8 @@ export function thrown(e: Delivery, error: unknown, stopping: boolean, waitForUp
 /** Takes the first of the errors that say what follows, also as a `cause`. */
 function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
   if (error instanceof Suspended && e.isSuspended) {
-    return item(e, { case: "snoozed", value: error[awaitedKey] });
+    const awaited = error[awaitedKey];
+    return item(e, { case: "snoozed", value: awaited.awaits.length > 0 ? awaited : { delay: durationFromMs(0) } });
   }
   const said = causes(error);
   const snooze = said.find((one) => one instanceof Snooze);
@@ -92,9 +93,10 @@ function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
       until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.max(0, until)) };
     return item(e, { case: "snoozed", value });
   }
-  const text = errorText(error);
-  if (said.some((one) => one instanceof NonRetryable)) {
-    return item(e, { case: "failed", value: { error: text, nonRetryable: true } });
+  const members = isRecordedFailure(error) ? membersOf(error) : [];
+  const text = errorText(members.length > 0 ? members.map(errorText).join("; ") : error);
+  if (said.some((one) => one instanceof NonRetryable || isRecordedFailure(one))) {
+    return item(e, { case: "failed", value: { error: text, nonRetryable: true, failedStep: e.failedStep } });
   }
   if (stopping || said.some((one) => one instanceof Release)) {
     return item(e, { case: "released", value: {} });
@@ -102,6 +104,28 @@ function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
   const after = said.find((one) => one instanceof RetryAfter);
   const retryAfter = after && durationFromMs(Math.max(0, Math.min(after.delayMs, weekMs)));
   return item(e, { case: "failed", value: { error: text, retryAfter } });
+}
+
+/** Reports whether every replay would throw the same. That includes the error of a `Promise.any` whose durable calls have all failed. */
+function isRecordedFailure(error: unknown): boolean {
+  const members = membersOf(error);
+  const isDurable = [StepFailed, ChildFailed, Cancelled].some((type) => error instanceof type);
+  return isDurable || (members.length > 0 && members.every((member) => causes(member).some(isRecordedFailure)));
+}
+
+function membersOf(error: unknown): unknown[] {
+  return error instanceof AggregateError && Array.isArray(error.errors) ? (error.errors as unknown[]) : [];
+}
+
+/** Returns an error, its causes, and the same for the members of each AggregateError among them. */
+export function causesAndMembers(error: unknown): unknown[] {
+  const all = new Set([error]);
+  try {
+    all.forEach((one) => [...causes(one), ...membersOf(one)].forEach((inner) => all.add(inner)));
+  } catch {
+    // A getter has thrown.
+  }
+  return [...all];
 }
 
 function item(e: Delivery, outcome: MessageInitShape<typeof CompleteItemSchema>["outcome"]): CompleteItem {

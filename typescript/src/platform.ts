@@ -1,6 +1,6 @@
 /** What a worker needs from Node.js. The client carries it, so that the worker's modules also load in a browser. */
 import { createContextValues, type ContextValues } from "@connectrpc/connect";
-import type { DurableRuntime } from "./durable/calls.js";
+import type { DurableRuntime } from "./durable/store.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import type { WaitObserver } from "./result-waits.js";
 

@@ -3,9 +3,11 @@ import { createContextValues, type ContextValues } from "@connectrpc/connect";
 import { Beats, interval } from "./beats.js";
 import { serviceOf } from "./client.js";
 import type { Delivery } from "./delivery.js";
-import { withDurableOutcome } from "./durable/calls.js";
+import { withDurableOutcome } from "./durable/handler.js";
 import { Journal } from "./durable/journal.js";
+import { Lingering } from "./durable/lingering.js";
 import { JournalSender } from "./durable/sender.js";
+import { ServerStore, type StoreContext } from "./durable/server-store.js";
 import { CarillonError, Code, isFinal, isRefused, mayRepeat, isTooLarge } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import { Execution, Interrupted, TimedOut } from "./execution.js";
@@ -25,7 +27,7 @@ import { Countdown } from "./timeout.js";
 import type { WorkerSetup } from "./worker.js";
 
 /** How long a busy worker lets places come together, so that it does not claim them one by one. */
-const lingerMs = 10;
+const gatherMs = 10;
 /** How long completions are tried at least after the last handler of a stopping worker has ended. */
 const drainMs = 10_000;
 /** The longest that a success waits for the attempt's last checkpoint to be stored. */
@@ -46,7 +48,7 @@ export class Run {
   readonly #home = { name: "" };
   readonly #beats: Beats;
   readonly #exchanger: Exchanger;
-  readonly #journals: JournalSender;
+  readonly #journals: StoreContext;
   readonly #logs: LogSender;
   readonly #outcomes: OutcomeLog;
   readonly #stuck: StuckHandlers;
@@ -79,7 +81,14 @@ export class Run {
       this.#freed();
     });
     this.#beats = new Beats(worker, this.#work.signal, (e, reason) => this.#interrupt(e, reason));
-    this.#journals = new JournalSender(worker.carillon, this.#work.signal, (e, reason) => this.#interrupt(e, reason));
+    this.#journals = {
+      sender: new JournalSender(worker.carillon, this.#work.signal),
+      beats: this.#beats,
+      lingering: new Lingering(() => this.#handling.size < config.concurrency && !this.#stopping.signal.aborted),
+      runEnded: this.#work.signal,
+      interrupt: (e, reason) => this.#interrupt(e, reason),
+    };
+    this.#stopping.signal.addEventListener("abort", () => this.#journals.lingering.review());
     this.#logs = new LogSender(worker, this.#work.signal);
     this.#exchanger = new Exchanger(worker.carillon, (completion) => this.#complete(completion));
     this.#work.signal.addEventListener("abort", () => this.#flushing.forEach((wait) => wait.abort()));
@@ -117,14 +126,14 @@ export class Run {
   /** Takes executions while there are places. A claim whose answer is lost keeps its id and its size until it has one. */
   async #claims(stop: AbortSignal): Promise<void> {
     const waitMs = Math.min(this.#worker.config.waitMs, proxySafeWaitMs);
-    let claim: { id: string; n: number } | undefined;
+    let claim: { id: string; n: number; sentAt: number } | undefined;
     for (let failures = 0; ; ) {
       const free = await this.#places(stop);
       if (stop.aborted) {
         this.#track(this.#reclaim(claim)); // The grace begins now.
         return;
       }
-      claim ??= { id: newKey(), n: free };
+      claim ??= { id: newKey(), n: free, sentAt: performance.now() };
       let repeated = failures > 0;
       try {
         let answer: ClaimResponse | undefined;
@@ -142,9 +151,10 @@ export class Run {
         }
         this.#exchanger.follow(answer.suggestExchange);
         this.#sayAnswered();
+        const { sentAt } = claim;
         claim = undefined;
         failures = 0;
-        const claimed = answer.leases.map((lease) => this.#accept(lease));
+        const claimed = answer.leases.map((lease) => this.#accept(lease, sentAt));
         if (answer.heartbeatNow) {
           this.#beats.hurry();
         } else if (repeated) {
@@ -189,7 +199,7 @@ export class Run {
   async #places(stop: AbortSignal): Promise<number> {
     const { concurrency, prefetch } = this.#worker.config;
     const free = () => concurrency + prefetch - this.#handling.size - this.#waiting.size;
-    const waitMs = Math.max(free() <= 0 ? lingerMs : 0, this.#exchanger.lingerMs);
+    const waitMs = Math.max(free() <= 0 ? gatherMs : 0, this.#exchanger.lingerMs);
     while (free() <= 0 && !stop.aborted) {
       await new Promise<void>((resolve) => (this.#freed = resolve));
     }
@@ -210,20 +220,23 @@ export class Run {
     try {
       const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
       const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(drainMs), context);
-      leases.forEach((lease) => this.#start(this.#accept(lease)));
+      leases.forEach((lease) => this.#start(this.#accept(lease, -Infinity)));
     } catch (error) {
       this.#worker.config.logger.warn("last claim not settled", { error });
     }
   }
 
-  #accept(lease: Lease): Delivery {
+  #accept(lease: Lease, claimSentAt: number): Delivery {
     const e = new Execution(lease)[deliveryKey];
     e.guard = this.#platform.adopt(lease);
     e.logger = this.#worker.config.logger;
     e.runEnded = this.#work.signal;
     e.listItems = (step, pageToken) =>
       serviceOf(this.#worker.carillon, "steps").listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
-    e.newJournal = () => new Journal(e, this.#journals.storeFor(e), this.#platform.durable);
+    e.renewedAt = claimSentAt;
+    e.lingerMs = this.#worker.config.lingerMs;
+    e.scope = this.#platform.durable?.newScope(e.logger);
+    e.newJournal = () => new Journal(e, new ServerStore(e, this.#journals), this.#platform.durable);
     this.#beats.add(e);
     e.hasNews = () => this.#beats.soon(e);
     e.beatBy = (at) => this.#beats.expedite(e, at);
@@ -260,6 +273,7 @@ export class Run {
       e.timeout = new Countdown(durationMs(e.lease.attemptTimeout) - e.guard.ageMs, () => this.#interrupt(e, new TimedOut()));
     }
     this.#handling.add(e);
+    this.#journals.lingering.review();
     void this.#handle(e).then((item) => this.#finish(e, item));
     e.guard.yielded();
   }

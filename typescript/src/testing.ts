@@ -12,6 +12,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Carillon } from "./client.js";
+import { deliveryKey } from "./keys.js";
 import type { Middleware } from "./middleware.js";
 import { connect } from "./node.js";
 import { serve, type ServerProcess } from "./server-process.js";
@@ -104,17 +105,22 @@ export class TestServer {
   }
 
   /**
-   * Starts a worker that `advance` waits for. It runs until the server stops or the returned function is called. Its `graceMs` and
-   * `waitForUpgradeMs` default to 0.
+   * Starts a worker that `advance` waits for. It runs until the server stops or the returned function is called. Its `graceMs`,
+   * `lingerMs` and `waitForUpgradeMs` default to 0.
+   *
+   * With `forceReplay`, the handler runs again from the top before it receives each new outcome of a durable call. A job whose replay
+   * makes other calls than the first run becomes a dead letter, with an error that names the missing call.
    */
-  work(config: WorkerConfig, handler: Handler): () => Promise<void> {
+  work(config: WorkerConfig, handler: Handler, options: { forceReplay?: boolean } = {}): () => Promise<void> {
     const stopping = new AbortController();
     const count: Middleware = (next) => (e, signal) => {
       this.#started++;
+      e[deliveryKey].forcesReplay = options.forceReplay ?? false;
       return next(e, signal);
     };
     const middleware = [count, ...(config.middleware ?? [])];
-    const ended = new Worker(this.client, { graceMs: 0, waitForUpgradeMs: 0, ...config, middleware }, handler).run(stopping.signal);
+    const defaults = { graceMs: 0, lingerMs: 0, waitForUpgradeMs: 0 };
+    const ended = new Worker(this.client, { ...defaults, ...config, middleware }, handler).run(stopping.signal);
     const worker: Registered = {
       queues: [...config.queues],
       stop: () => {

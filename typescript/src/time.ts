@@ -13,7 +13,7 @@ function endSleeps(this: AbortSignal): void {
 }
 
 /** Calls end when the signal is aborted, until the returned function is called. */
-function onAbort(signal: AbortSignal, end: () => void): () => void {
+export function onAbort(signal: AbortSignal, end: () => void): () => void {
   const sleeps = sleepsOf.get(signal) ?? new Set();
   sleepsOf.set(signal, sleeps.add(end));
   signal.addEventListener("abort", endSleeps); // adding the same listener again does nothing

@@ -1,9 +1,12 @@
 import type { ContextValues } from "@connectrpc/connect";
 import type { Carillon } from "./client.js";
+import { deliveryOf } from "./delivery.js";
+import { enterHandler } from "./durable/handler.js";
 import type { Execution } from "./execution.js";
 import { openPlatformKey, setupKey } from "./keys.js";
 import { wrapped, type Middleware } from "./middleware.js";
 import { portablePlatform } from "./platform.js";
+import { whole, within } from "./range.js";
 import { tryMs } from "./retry.js";
 import { Run } from "./run.js";
 import { durationFromMs } from "./time.js";
@@ -79,6 +82,11 @@ export interface WorkerConfig {
    * Default: 1 hour.
    */
   waitForUpgradeMs?: number;
+  /**
+   * How long a handler that waits in a durable call stays in memory before it is suspended, at most 60 s. It is suspended at once if
+   * this is 0, if it sleeps for longer, or if the worker is stopping or has no free slot. Default: 1 s.
+   */
+  lingerMs?: number;
 }
 
 /** Claims executions and runs them. */
@@ -140,10 +148,15 @@ export class WorkerSetup {
       maxBlockedMs: 600_000,
       maxStuck: config.concurrency ?? 10,
       waitForUpgradeMs: 3_600_000,
+      lingerMs: 1000,
       ...Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined)),
       queues: [...config.queues],
     };
-    this.handler = wrapped(handler, this.config.middleware);
+    const entered: Handler = (execution, signal) => {
+      const e = deliveryOf(execution); // Middleware may pass another object.
+      return e ? enterHandler(e, () => handler(execution, signal)) : handler(execution, signal);
+    };
+    this.handler = wrapped(entered, this.config.middleware);
     this.prepare = preparations.get(handler);
     within("queues.length", this.config.queues.length, 1, 64);
     for (const [queue, weight] of Object.entries(this.config.weights)) {
@@ -159,6 +172,7 @@ export class WorkerSetup {
     }
     whole("claimBytes", this.config.claimBytes, 0, 32 << 20);
     within("waitMs", this.config.waitMs, 0, 60_000);
+    within("lingerMs", this.config.lingerMs, 0, 60_000);
     within("graceMs", this.config.graceMs, 0, maxTimerMs);
     within("maxBlockedMs", this.config.maxBlockedMs, 1000, maxTimerMs);
     within("stuckAfterMs", this.config.stuckAfterMs ?? 1, 1, maxTimerMs);
@@ -189,19 +203,5 @@ export class WorkerSetup {
   ) {
     const request = { ...this.claimRequest(claimId, firstTry, maxExecutions), wait: durationFromMs(waitMs) };
     return this.carillon.workers.claim(request, { signal, timeoutMs: waitMs + 3 * tryMs, contextValues });
-  }
-}
-
-/** @internal */
-export function whole(field: string, value: number, least: number, most: number): void {
-  within(field, value, least, most);
-  if (!Number.isInteger(value)) {
-    throw new RangeError(`${field}: want a whole number, is ${value}`);
-  }
-}
-
-function within(field: string, value: number, least: number, most: number): void {
-  if (!(value >= least && value <= most)) {
-    throw new RangeError(`${field}: want ${least} to ${most}, is ${value}`);
   }
 }

@@ -5,6 +5,10 @@ export const echo = new Kind<string, string>("echo");
 export const branches = new Kind<void, unknown>("branches");
 export const oversized = new Kind("oversized");
 export const careless = new Kind("careless");
+export const chatty = new Kind("chatty");
+export const unshippable = new Kind("unshippable");
+export const unattended = new Kind<void, string>("unattended");
+export const tidy = new Kind("tidy");
 
 export default route(
   echo.handle((text) => text),
@@ -21,4 +25,19 @@ export default route(
     await second;
     void Promise.reject(new Error("nobody catches this"));
   }),
+  chatty.handle(async (_, e) => {
+    e.log.info("begun");
+    for (let i = 0; i < 3; i++) {
+      await e.sleep(`day ${i}`, 86_400_000);
+      e.log.info(`day ${i}`);
+    }
+  }),
+  unshippable.handle((_, e) => e.run("ship", () => Promise.reject(new Error(`attempt ${e.attempt}`)), { maxAttempts: 1 })),
+  unattended.handle(async (_, e) => {
+    const failing = e.run("ship", () => Promise.reject(new Error("down")), { maxAttempts: 1 });
+    const branch = failing.catch(() => Promise.reject(new Error("replaced")));
+    await failing.catch(() => e.run("other", () => 1));
+    return branch.catch((error: Error) => error.message);
+  }),
+  tidy.handle((_, e) => e.wait("never").then(() => {}).finally(() => e.run("unlock", () => 1))),
 );

@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { test, type TestContext } from "node:test";
-import { format } from "node:util";
+import { test } from "node:test";
 import { create, isMessage } from "@bufbuild/protobuf";
 import { ConnectError, type Interceptor } from "@connectrpc/connect";
-import { after, ChildFailed, Code, connect, durationFromMs, Execution, isolate, Kind, NonRetryable, route, Suspended, Worker } from "@carillon-scheduler/client/node";
-import type { Carillon, Handler, Interrupted, JobOptions, Middleware, Stored, WorkerConfig } from "@carillon-scheduler/client/node";
+import { after, ChildFailed, Code, connect, durationFromMs, Execution, isolate, Kind, route, Suspended } from "@carillon-scheduler/client/node";
+import type { Interrupted, Middleware, Stored } from "@carillon-scheduler/client/node";
 import { sqlite } from "@carillon-scheduler/client/sql";
 import { ExecutionState, LeaseSchema, RecordJournalRequestSchema, RecordJournalResultSchema, RecordJournalResponseSchema } from "@carillon-scheduler/client/v1";
 import * as web from "@carillon-scheduler/client/web";
@@ -14,58 +13,9 @@ import Sqlite from "libsql";
 import { sendMail } from "../examples/mail.js";
 import runTrial, { trial } from "../examples/trial.js";
 import handlers, { branches, careless, echo, oversized } from "./durable-handlers.js";
-import { binary, eventually, quiet, startVirtualServer } from "./server.js";
-
-const server = await startVirtualServer();
-const { client } = server;
-const day = 86_400_000;
-const handlersUrl = new URL("./durable-handlers.js", import.meta.url);
-
-type Body = (e: Execution, signal: AbortSignal) => unknown;
-const parent = new Kind<void, unknown>("parent");
-const square = new Kind<number, number>("square");
-const routesOf = (body: Body) =>
-  route(
-    parent.handle((_, e, signal) => body(e, signal)),
-    square.handle((n) => (n === 13 ? Promise.reject(new NonRetryable("unlucky")) : n * n)),
-    echo.handle((text) => text.repeat(3)),
-    { kind: "", handler: () => "plain text" },
-  );
-
-let queues = 0;
-
-/** Creates a job in a queue of its own, which has a worker until the test ends. */
-async function launch(t: TestContext, handler: Handler, kind: Kind<void, unknown> = parent, config: Partial<WorkerConfig> = {}, options: JobOptions = {}) {
-  const queue = `durable-${++queues}`;
-  const warnings: string[] = [];
-  const logger = { ...quiet, warn: (...args: unknown[]) => warnings.push(format(...args)) };
-  t.after(server.work({ queues: [queue], logger, ...config }, handler));
-  const job = await kind.enqueue(client, undefined, { queue, ...options });
-  await server.advance(10);
-  return { ...job, warnings, execution: () => executionOf(job.id) };
-}
-
-/** Creates a job for a worker that has another client, and makes it due. */
-async function launchWith(t: TestContext, other: Carillon, body: Body, options: JobOptions = {}) {
-  const queue = `durable-${++queues}`;
-  const stop = new AbortController();
-  const ended = new Worker(other, { queues: [queue], logger: quiet, graceMs: 0 }, routesOf(body)).run(stop.signal);
-  t.after(() => (stop.abort(), ended.finally(() => other.close())));
-  const job = await parent.enqueue(client, undefined, { queue, ...options });
-  await jump(1);
-  return { ...job, stopWorker: () => (stop.abort(), ended) };
-}
-
-const jump = (ms: number) => client.cluster.advanceClock({ goal: { case: "by", value: durationFromMs(ms) } });
-const executionOf = async (jobId: string) => (await client.executions.listExecutions({ jobId })).executions[0]!;
-const namesOf = async (jobId: string) => (await client.journals.getJournal({ id: (await executionOf(jobId)).id })).entries.map(({ name }) => name);
-
-/** Returns the result of a job that must have ended by now. */
-async function resultNow(job: { id: string; result(): Promise<unknown> }): Promise<unknown> {
-  const { state, error } = await executionOf(job.id);
-  assert.equal(ExecutionState[state], "SUCCEEDED", error);
-  return job.result();
-}
+import { client, day, executionOf, handlersUrl, jump, launch, launchWith, namesOf, parent, resultNow, routesOf } from "./durable-jobs.js";
+import { server, square, type Body } from "./durable-jobs.js";
+import { binary, eventually } from "./server.js";
 
 test("a month-long job with a signal and a child runs on the virtual clock", async (t) => {
   t.after(server.work({ queues: ["default"] }, runTrial));
@@ -223,14 +173,13 @@ const mistakes: [string, RegExp, (e: Execution) => Promise<unknown>][] = [
   ["a long name", /1 to 128 bytes/, (e) => e.run("é".repeat(65), () => 1)],
   ["a name of another kind", /recorded as a sleep, so a run needs/, (e) => (e.attempt === 1 ? e.sleep("a", 1) : e.run("a", () => 1))],
   ["a nested call", /step "outer" makes a durable call/, (e) => e.run("outer", () => Promise.resolve().then(() => e.sleep("inner", 1)))],
-  ["a race", /use timeoutMs, waitAny or first/, (e) => Promise.race([e.wait("a"), e.sleep("b", 1)])],
+  ["a repeated wait", /as in waitAny\(`a \$\{round\}`, \["a"\]\)/, (e) => e.wait("a", { timeoutMs: 0 }).then(() => e.wait("a"))],
   ["an unencodable result", /"a": JSON cannot represent a Map/, (e) => e.run("a", () => new Map())],
   ["a duration that is no number", /milliseconds, is NaN/, (e) => e.sleep("a", NaN)],
   ["a misspelled timeout", /timeoutMs/, (e) => e.wait("a", { timeout: 1 } as never)],
   ["a child with a key", /unique/, (e) => e.start("a", { uniqueKey: "a" })],
   ["a child's truncated result", /child "a" is unavailable/, async (e) => (await e.start("a", echo, "x".repeat(100_000), { queue: e.queue })).result()],
   ["a journal of too many entries", /limit of 2000 entries/, (e) => many(2001, (name) => e.sleep(name, 0))],
-  ["a journal of too many bytes", /do not fit into the journal/, (e) => many(33, (name) => e.run(name, () => "x".repeat(260_000)))],
 ];
 for (const [name, message, body] of mistakes) {
   test(`${name} makes a dead letter, even if the handler catches the error`, async (t) => {
@@ -305,7 +254,7 @@ test("the first attempt already gets the stored value, whose type says so", asyn
     void (1n satisfies Stored<bigint>);
   }));
   await resultNow(job);
-  assert.match(job.warnings.join(), /result.at is an instance of Date, but arrives as a string/);
+  assert.match(job.warnings.join(), /step "a": result.at is an instance of Date, but arrives as a string/);
 });
 
 test("an execution that a test has constructed points to the test server", async () => {

@@ -2,99 +2,119 @@ import type { Delivery } from "../delivery.js";
 import { NonRetryable } from "../execution.js";
 import { awaitedKey } from "../keys.js";
 import { warnOfUsage } from "../usage.js";
+import type { DurableRuntime, RunningStep } from "./store.js";
 import { Suspended } from "./types.js";
 
-const maxAwaits = 1000;
+/** A handler that makes this many calls after its attempt has ended is catching their errors in an endless loop. */
+const maxRefusedCalls = 10_000;
 
-/** One call of the function of `Execution.run`. */
-export interface RunningStep {
-  name: string;
-  key: string;
+export type Awaits = Suspended[typeof awaitedKey];
+
+/** The promise of a durable call. `await` calls the `then` of a subclass, which shows whether a branch is waiting for it. */
+class Call<T> extends Promise<T> {
+  static override readonly [Symbol.species] = Promise;
+  onAwaited: (() => void) | undefined;
+
+  override then<A = T, B = never>(
+    fulfilled?: ((value: T) => A | PromiseLike<A>) | null,
+    rejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    this.onAwaited?.();
+    return super.then(fulfilled, rejected);
+  }
 }
 
-/** What durable steps need from Node.js. */
-export interface DurableRuntime {
-  /** Tracks the step that the calling code belongs to. */
-  steps: { run<T>(step: RunningStep, fn: () => T): T; getStore(): RunningStep | undefined };
-  /** Keeps a Suspended that rejects a promise of the handler's own from ending the process. */
-  tolerateSuspensions(): void;
-}
-
-/**
- * Tracks an attempt's durable calls, and decides when it suspends. A call that has to wait is parked, and all parked calls throw
- * together once no other is in progress. Concurrent branches therefore get as far as they can, and all their waits are registered.
- */
+/** Admits an attempt's durable calls, and keeps the suspension or failure that ends it. */
 export class Calls {
-  /** The suspension or failure that ends the attempt, whatever the handler does with it. */
+  /** Ends the attempt, whatever the handler does with it. */
   halted: Error | undefined;
+  /** Is called when a branch begins to await a call. */
+  onAwait: () => void = () => {};
+  /** Is called when the attempt is interrupted, halted or closed. */
+  onEnding: () => void = () => {};
   readonly #delivery: Delivery;
   readonly #runtime: DurableRuntime | undefined;
-  /** Includes the parked calls. These promises never reject. */
-  readonly #unfinished = new Set<Promise<void>>();
-  readonly #parked: { names: string[]; cause: "wait" | "child" | "gather"; reject: (error: Error) => void }[] = [];
+  /** The calls and the work in progress. These promises never reject. */
+  readonly #unfinished = new Set<Promise<unknown>>();
+  readonly #awaited = new Set<Promise<unknown>>();
   readonly #running = new Set<RunningStep>();
-  /** The callbacks that were passed to the calls' `then`. */
-  readonly #callbacks = new WeakSet<object>();
   /** What calls throw after the handler has ended. */
   #closed: Suspended | undefined;
-  #idleTimer: ReturnType<typeof setTimeout> | undefined;
+  /** Whether the branches have had the time to react to a suspension. */
+  #hasUnwound = false;
+  #refused = 0;
 
   constructor(delivery: Delivery, runtime: DurableRuntime | undefined) {
     this.#delivery = delivery;
     this.#runtime = runtime;
-    const { signal } = delivery.control;
-    signal.addEventListener("abort", () => this.#parked.length > 0 && this.halt(signal.reason as Error));
+    delivery.control.signal.addEventListener("abort", () => this.onEnding());
   }
 
-  /** Makes a durable call. Its promise counts as handled, because a handler that is suspended by another call never awaits it. */
+  /** Makes a durable call. Its promise counts as handled, because the handler may end without awaiting it. */
   begin<T>(body: () => Promise<T>): Promise<T> {
-    const call = this.#admit(body);
-    const finish = () => {
-      this.#unfinished.delete(finished);
-      this.#suspendWhenIdle();
+    if (this.ending && ++this.#refused > maxRefusedCalls) {
+      this.#delivery.abandonHandler(this.ending);
+      return new Promise(() => {});
+    }
+    const outer = this.#runtime && this.currentStep();
+    const result = this.unobserved(() => this.#admit(outer, body));
+    const call = new Call<T>((resolve, reject) => void result.then(resolve, reject));
+    const forget = () => {
+      call.onAwaited = undefined;
+      this.#awaited.delete(call);
     };
-    const finished: Promise<void> = call.then(finish, finish);
-    this.#unfinished.add(finished);
-    return this.#refuseRaces(call);
+    this.track(
+      call.then(forget, (error) => {
+        forget();
+        this.#delivery.scope?.tolerate(error);
+      }),
+    );
+    call.onAwaited = () => {
+      this.#awaited.add(call);
+      this.onAwait();
+    };
+    return call;
   }
 
-  async #admit<T>(body: () => Promise<T>): Promise<T> {
+  async #admit<T>(outer: RunningStep | undefined, body: () => Promise<T>): Promise<T> {
     if (this.#closed) {
-      this.#runtime?.tolerateSuspensions();
+      if (this.#hasUnwound) {
+        this.warn("a branch made a durable call after the attempt was suspended; put the I/O that precedes that call in execution.run");
+      }
       throw this.#closed;
     }
     this.throwIfHalted();
-    const outer = this.#runtime && this.currentStep();
     if (outer) {
       throw this.refuse(`the function of durable step "${outer.name}" makes a durable call; move that call out of the function`);
     }
     return body();
   }
 
-  /**
-   * A race has no recorded winner, so a later attempt could take the other branch as well. Promise.race and Promise.any pass the same
-   * anonymous built-in function to each promise's `then`, which Promise.all and Promise.allSettled do not.
-   */
-  #refuseRaces<T>(call: Promise<T>): Promise<T> {
-    const then = call.then.bind(call);
-    call.then = (fulfilled, rejected) => {
-      if (fulfilled?.name === "") {
-        if (this.#callbacks.has(fulfilled) && String(fulfilled).includes("[native code]")) {
-          this.refuse("Promise.race and Promise.any do not record which durable call won; use timeoutMs, waitAny or first");
-        }
-        this.#callbacks.add(fulfilled);
-      }
-      return then(fulfilled, rejected);
-    };
-    return call;
+  /** Makes the attempt last until a promise, which must not reject, is fulfilled. */
+  track(work: Promise<unknown>): void {
+    this.#unfinished.add(work);
+    void work.then(() => this.#unfinished.delete(work));
   }
 
-  async runFunction(step: RunningStep, fn: (key: string) => unknown): Promise<unknown> {
-    this.throwIfHalted();
+  /** Whether any branch is waiting for a durable call. If none is, the handler is busy with something else. */
+  get isAwaited(): boolean {
+    return this.#awaited.size > 0;
+  }
+
+  /** Runs the library's own code, so that its timers and requests are not taken for the handler's. */
+  unobserved<T>(fn: () => T): T {
+    return this.#runtime ? this.#runtime.runAs(undefined, fn) : fn();
+  }
+
+  /** Calls a function when the handler has run as far as it can without I/O. */
+  defer(fn: () => void): void {
+    this.unobserved(() => (this.#runtime ? this.#runtime.defer(fn) : void setTimeout(fn)));
+  }
+
+  async runFunction(step: RunningStep, fn: () => unknown): Promise<unknown> {
     this.#running.add(step);
-    this.#suspendWhenIdle();
     try {
-      return await (this.#runtime ? this.#runtime.steps.run(step, () => fn(step.key)) : fn(step.key));
+      return await (this.#runtime ? this.#runtime.runAs(step, fn) : fn());
     } finally {
       this.#running.delete(step);
     }
@@ -105,50 +125,17 @@ export class Calls {
     if (!this.#runtime && this.#running.size > 0) {
       throw this.refuse("once: pass the key that the durable step's function receives, or give the worker a client from connect of /node");
     }
-    const step = this.#runtime?.steps.getStore();
+    const step = this.#runtime?.currentStep();
     return step && this.#running.has(step) ? step : undefined;
   }
 
-  /** Makes the attempt wait for some entries. The promise rejects when the attempt suspends or ends. */
-  park(names: string[], cause: "wait" | "child" | "gather"): Promise<never> {
-    return new Promise((_, reject) => {
-      // Sleeps and waits come first, so that maxAwaits drops children rather than deadlines.
-      this.#parked[cause === "wait" ? "unshift" : "push"]({ names, cause, reject });
-      const { signal } = this.#delivery.control;
-      if (this.halted || signal.aborted) {
-        this.halt(this.halted ?? (signal.reason as Error));
-      } else if (this.#closed) {
-        this.#rejectParked(this.#closed);
-      }
-      this.#suspendWhenIdle();
-    });
+  warn(problem: string): void {
+    warnOfUsage(this.#delivery.logger, `handler "${this.#delivery.logFields.task}": ${problem}`);
   }
 
-  /** The timer lets a branch whose call has just finished begin its next one. */
-  #suspendWhenIdle(): void {
-    // Without a runtime, a parked call may be inside a running function, which would never end.
-    const isIdle = () => this.#parked.length > 0 && this.#unfinished.size <= this.#parked.length + (this.#runtime ? 0 : this.#running.size);
-    clearTimeout(this.#idleTimer);
-    if (isIdle()) {
-      this.#idleTimer = setTimeout(() => isIdle() && this.#suspendParked());
-    }
-  }
-
-  #suspendParked(): void {
-    const awaits = [...new Set(this.#parked.flatMap(({ names }) => names))].slice(0, maxAwaits);
-    this.suspend(awaits, this.#parked.length === 1 && this.#parked[0]!.cause === "gather");
-  }
-
-  suspend(awaits: string[], awaitsAll: boolean): void {
-    this.halt(Object.assign(new Suspended(`the job is suspended at "${awaits[0]}"`), { [awaitedKey]: { awaits, awaitsAll } }));
-  }
-
-  /** Always rejects with Suspended, because any other error ends the process if the handler does not await the branch yet. */
-  #rejectParked(cause: Error): void {
-    for (const { reject } of this.#parked.splice(0)) {
-      this.#runtime?.tolerateSuspensions();
-      reject(cause instanceof Suspended ? cause : new Suspended("the attempt has ended", { cause }));
-    }
+  suspend(awaited: Awaits, at: string): void {
+    this.halt(Object.assign(new Suspended(`the job is suspended at "${at}"`), { [awaitedKey]: awaited }));
+    this.defer(() => (this.#hasUnwound = !this.#delivery.forcesReplay));
   }
 
   /** Decides the attempt's outcome, and returns the error to throw. The first failure takes precedence, even over a suspension. */
@@ -156,7 +143,7 @@ export class Calls {
     if (this.halted === undefined || this.halted instanceof Suspended) {
       this.halted = error;
     }
-    this.#rejectParked(this.halted);
+    this.onEnding();
     return this.halted;
   }
 
@@ -172,36 +159,21 @@ export class Calls {
     }
   }
 
+  /** Why the handler receives no more outcomes, if that is so. */
+  get ending(): Error | undefined {
+    return this.halted ?? this.#closed;
+  }
+
   get isSuspended(): boolean {
     return this.halted instanceof Suspended;
   }
 
-  /** Waits for the calls that the handler has left in progress. It then throws if the attempt was halted. */
-  async close(hasReturned: boolean): Promise<void> {
-    if (hasReturned && !this.halted && this.#unfinished.size > 0) {
-      const { logger, logFields } = this.#delivery;
-      warnOfUsage(logger, `handler "${logFields.task}" returned before its durable calls had ended; await each one, and do not race them`);
-    }
-    this.#rejectParked((this.#closed = new Suspended("the attempt has ended")));
-    await Promise.all(this.#unfinished);
-    if (this.halted) {
-      throw this.halted;
-    }
-  }
-}
-
-/** Calls a handler, and lets its durable calls override the outcome. */
-export async function withDurableOutcome<T>(e: Delivery, handler: () => T): Promise<Awaited<T>> {
-  let hasReturned = false;
-  try {
-    const result = await handler();
-    hasReturned = true;
-    return result;
-  } finally {
-    if (e.journal) {
-      await e.journal.calls.close(hasReturned);
-    } else {
-      e.newJournal = undefined;
+  /** Admits no more calls, and waits for the functions and writes that the handler has left in progress. */
+  async close(): Promise<void> {
+    this.#closed = new Suspended("the attempt has ended");
+    this.onEnding();
+    while (this.#unfinished.size > 0) {
+      await Promise.all(this.#unfinished);
     }
   }
 }

@@ -1,51 +1,79 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import type { Delivery } from "../delivery.js";
+import { NeedsNewerServer } from "../errors.js";
 import type { JobSpecSchema } from "../gen/carillon/v1/job_pb.js";
-import { JournalKind, JournalState, type JournalEntry, type RecordJournalItemSchema } from "../gen/carillon/v1/journal_service_pb.js";
-import { decodeJson, encodeJson, findChange, findRounding } from "../json.js";
-import { isTruncated, maxResultBytes, unavailableReason } from "../result.js";
+import { JournalKind, JournalState, type JournalEntry } from "../gen/carillon/v1/journal_service_pb.js";
+import { decodeJson, findRounding } from "../json.js";
+import { isTruncated, unavailableReason } from "../result.js";
 import { durationFromMs } from "../time.js";
-import { warnOfUsage } from "../usage.js";
-import { Calls, type DurableRuntime } from "./calls.js";
-import { ChildFailed, type Child, type ChildOutcome, type SignalWaitOptions } from "./types.js";
+import { Calls } from "./calls.js";
+import { Entries } from "./entries.js";
+import { Failures } from "./failures.js";
+import { Functions, type StepFunction } from "./functions.js";
+import { Replay } from "./replay.js";
+import { Sequencer } from "./sequencer.js";
+import type { DurableRuntime, JournalStore, NewEntry } from "./store.js";
+import { Cancelled, ChildFailed, type Child, type ChildOutcome, type RunPolicy, type SignalWaitOptions } from "./types.js";
 
 const maxNameBytes = 128;
+/** The state machine level from which the server reports the order of outcomes and the room in a journal. */
+const minLevel = 5;
 
-export type NewEntry = NonNullable<MessageInitShape<typeof RecordJournalItemSchema>["entry"]>;
-type Decode = (bytes: Uint8Array) => unknown;
+type Decode<T = unknown> = (bytes: Uint8Array, name: string) => T;
 
-/** Reaches the server for one attempt. It retries where that can help, so its errors end the attempt. */
-export interface JournalStore {
-  load(): Promise<JournalEntry[]>;
-  /** Returns the stored entry, with its result. */
-  record(name: string, entry: NewEntry): Promise<JournalEntry>;
-}
-
-/** Implements the durable calls of one attempt, which `Execution` documents. It is created by the first of them. */
+/**
+ * Implements the durable calls of one attempt, which `Execution` documents. It is created by the first of them. Arguments are read only
+ * when an entry is recorded, because a replay may compute others.
+ */
 export class Journal {
   readonly calls: Calls;
   readonly store: JournalStore;
   readonly #delivery: Delivery;
-  readonly #usedNames = new Set<string>();
-  readonly #children = new Map<Child, { entry: JournalEntry; decode: Decode }>();
-  #loaded: Promise<Map<string, JournalEntry>> | undefined;
+  readonly #entries: Entries;
+  readonly #replay: Replay;
+  readonly #sequencer: Sequencer;
+  readonly #functions: Functions;
+  readonly #failures: Failures;
+  readonly #children = new Map<Child, Decode>();
+  #loaded: Promise<void> | undefined;
 
   constructor(delivery: Delivery, store: JournalStore, runtime: DurableRuntime | undefined) {
-    this.calls = new Calls(delivery, runtime);
     this.#delivery = delivery;
     this.store = store;
+    this.calls = new Calls(delivery, runtime);
+    this.#entries = new Entries(delivery, store);
+    this.#replay = new Replay(delivery, this.calls, this.#entries);
+    this.#sequencer = new Sequencer(delivery, this.calls, this.#entries, this.#replay, store);
+    this.#functions = new Functions(delivery, this.calls, this.#entries, store);
+    this.#failures = new Failures(this.calls);
   }
 
-  async run(name: string, fn: (key: string) => unknown): Promise<unknown> {
-    let entry = await this.#use(name, JournalKind.RUN);
-    if (entry === undefined) {
-      const value = await this.calls.runFunction({ name, key: await stepKey(this.#delivery.id, name) }, fn).catch((error) => {
-        this.#usedNames.delete(name);
-        throw error;
-      });
-      entry = await this.#record(name, () => ({ case: "run", value: { result: this.#encode(value) } }));
+  /** Makes a durable call. */
+  begin<T>(body: () => Promise<T>): Promise<T> {
+    return this.calls.begin(() => {
+      if (this.#delivery.lease.level < minLevel) {
+        throw this.calls.halt(new NeedsNewerServer("durable steps need a newer server; upgrade every node to 0.5.0 or later"));
+      }
+      this.#sequencer.cancellation.throwIfDeferred();
+      return body();
+    });
+  }
+
+  async run(name: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
+    await this.#use(name, JournalKind.RUN);
+    const work = async () => this.#record(name, await this.#functions.call(name, fn, policy));
+    try {
+      await this.#sequencer.receive({ kind: "step", names: () => [name], work });
+    } catch (error) {
+      if (!this.calls.ending && !(error instanceof Cancelled)) {
+        this.#replay.usedNames.delete(name);
+        this.#failures.noteUnrecorded(name);
+      }
+      throw error;
     }
+    const entry = this.#entries.get(name)!;
+    this.#failures.throwIfFailed(entry);
     return this.#decode(entry, this.#fromJson);
   }
 
@@ -57,47 +85,77 @@ export class Journal {
   }
 
   async waitAny(name: string, signals: readonly string[], options: SignalWaitOptions<unknown>) {
-    const entry = await this.#wait(name, { signals: [...signals] }, options);
+    const entry = await this.#wait(name, () => ({ signals: [...signals] }), options);
     const { parse = (value) => value } = options;
-    const decode: Decode = (bytes) => parse(bytes.length > 0 ? this.#fromJson(bytes) : true);
+    const decode: Decode = (bytes) => parse(bytes.length > 0 ? this.#fromJson(bytes, name) : true);
     return entry && { name: entry.receivedSignal, payload: this.#decode(entry, decode) };
   }
 
-  async start(name: string, job: MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
-    const entry = (await this.#use(name, JournalKind.CHILD)) ?? (await this.#record(name, () => ({ case: "child", value: job })));
-    const result = () => this.calls.begin(async () => (await this.outcomes([child], "child"))[0]!.result());
-    const child: Child = { name, jobId: entry.childJobId, result };
-    this.#children.set(child, { entry, decode });
+  async start(name: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
+    await this.#use(name, JournalKind.CHILD);
+    const work = async () => {
+      this.#replay.usedNames.delete(name); // The name stays free if the kind refuses the argument.
+      const value = job();
+      this.#replay.usedNames.add(name);
+      return this.#record(name, { case: "child", value });
+    };
+    await this.#sequencer.receive({ kind: "start", names: () => [name], work });
+    const result = () => this.begin(async () => (await this.outcomes([child], "child"))[0]!.result());
+    const child: Child = { name, jobId: this.#entries.get(name)!.childJobId, result };
+    this.#children.set(child, decode);
     return child;
   }
 
-  /** A child that has ended since its entry was read still suspends the attempt, and the server then starts the next one at once. */
-  async outcomes(children: readonly Child[], cause: "child" | "gather"): Promise<ChildOutcome[]> {
-    const started = children.map((child) => this.#started(child));
-    const pending = started.filter(({ entry }) => entry.state === JournalState.PENDING).map(({ entry }) => entry.name);
-    return pending.length > 0 ? this.calls.park(pending, cause) : started.map(({ entry, decode }) => this.#outcome(entry, decode));
+  async outcomes(children: readonly Child[], kind: "child" | "gather"): Promise<ChildOutcome[]> {
+    const all = [...children];
+    const names = this.#namesOf(all);
+    await this.#sequencer.receive({ kind, names: () => names });
+    return all.map((child) => this.#outcome(child));
   }
 
   async first(name: string, children: readonly Child[], options: { timeoutMs?: number }): Promise<ChildOutcome | undefined> {
-    const entry = await this.#wait(name, { children: children.map((child) => this.#started(child).entry.name) }, options);
-    const winner = children.find((child) => child.name === entry?.finishedChild);
+    const all = [...children];
+    const names = this.#namesOf(all);
+    const entry = await this.#wait(name, () => ({ children: names }), options);
+    const winner = all.find((child) => child.name === entry?.finishedChild);
     if (entry && !winner) {
       throw this.calls.refuse(`"${name}" was ended by "${entry.finishedChild || entry.receivedSignal}", which is not among its children`);
     }
-    return winner && (await this.outcomes([winner], "child"))[0];
+    return winner && this.#outcome(winner);
   }
 
-  #started(child: Child) {
-    const started = this.#children.get(child);
-    if (started === undefined) {
+  /** Ends the attempt when the handler has returned or failed. It throws if a durable call has decided on another outcome. */
+  async close(failure: { error: unknown } | undefined): Promise<void> {
+    const hasReturned = failure === undefined && !this.calls.halted;
+    await this.calls.close();
+    this.store.endPoll();
+    if (!hasReturned) {
+      this.#failures.warnOfRepetitions();
+    } else if (this.#delivery.forcesReplay) {
+      await this.#load(); // The handler may have left out every call.
+      this.#replay.checkDeterminism();
+    }
+    if (this.calls.halted) {
+      this.#delivery.failedStep = undefined;
+      throw this.calls.halted;
+    }
+    if (failure && this.#loaded) {
+      this.#delivery.failedStep = this.#failures.unhandledStep(failure.error, this.#replay.unused());
+    }
+  }
+
+  #namesOf(children: readonly Child[]): string[] {
+    if (!children.every((child) => this.#children.has(child))) {
       throw this.calls.refuse("gather and first take the children that start has returned in this attempt; await each start");
     }
-    return started;
+    return children.map(({ name }) => name);
   }
 
-  #outcome(entry: JournalEntry, decode: Decode): ChildOutcome {
+  #outcome(child: Child): ChildOutcome {
+    const entry = this.#entries.get(child.name)!;
+    const decode = this.#children.get(child)!;
     const { name, childJobId: jobId, state, error, result } = entry;
-    const read = <T>(as: (bytes: Uint8Array) => T): T => {
+    const read = <T>(as: Decode<T>): T => {
       if (!outcome.succeeded) {
         throw new ChildFailed(outcome);
       }
@@ -109,90 +167,88 @@ export class Journal {
     };
     const succeeded = state === JournalState.DONE || state === JournalState.TOO_LARGE;
     const cancelled = state === JournalState.CANCELLED;
-    const outcome: ChildOutcome = { name, jobId, succeeded, cancelled, error, result: () => read(decode), bytes: () => read((bytes) => bytes) };
+    const bytes = () => read((stored) => stored);
+    const outcome: ChildOutcome = { name, jobId, succeeded, cancelled, error, result: () => read(decode), bytes };
     return outcome;
   }
 
   /** Returns undefined at the timeout. */
-  async #wait(name: string, sources: { signals?: string[]; children?: string[] }, options: { timeoutMs?: number }) {
+  async #wait(name: string, sources: () => { signals?: string[]; children?: string[] }, options: { timeoutMs?: number }) {
     const entry = await this.#pass(name, JournalKind.WAIT, () => {
       if (typeof options !== "object" || Object.keys(options).some((key) => key !== "timeoutMs" && key !== "parse")) {
         throw new TypeError("want options such as { timeoutMs: 1000 }"); // A misspelled timeout would wait for ever.
       }
       const { timeoutMs = Infinity } = options;
-      return { case: "wait", value: { ...sources, timeout: timeoutMs === Infinity ? undefined : duration(timeoutMs) } };
+      return { case: "wait", value: { ...sources(), timeout: timeoutMs === Infinity ? undefined : duration(timeoutMs) } };
     });
     return entry.state === JournalState.TIMED_OUT ? undefined : entry;
   }
 
-  /** Returns a sleep or a wait that has ended. A pending one is sent again, because that is when the server finishes it. */
+  /** Returns a sleep or a wait that has ended. If a child has ended it, the child's outcome is then known too. */
   async #pass(name: string, kind: JournalKind, describe: () => NewEntry): Promise<JournalEntry> {
-    const loaded = await this.#use(name, kind);
-    const entry = loaded && loaded.state !== JournalState.PENDING ? loaded : await this.#record(name, describe);
-    return entry.state === JournalState.PENDING ? this.calls.park([name], "wait") : entry;
+    await this.#use(name, kind);
+    const work = async () => {
+      try {
+        return this.#record(name, describe());
+      } catch (cause) {
+        throw this.calls.refuse(`cannot record durable step "${name}"`, cause);
+      }
+    };
+    const names = () => [name, this.#entries.get(name)?.finishedChild ?? ""].filter(Boolean);
+    await this.#sequencer.receive({ kind: "wait", names, work });
+    return this.#entries.get(name)!;
   }
 
-  /** Reserves a name, and returns the entry that an earlier attempt has recorded for it. */
-  async #use(name: string, kind: JournalKind): Promise<JournalEntry | undefined> {
+  /** Reserves a name, and loads the journal. */
+  async #use(name: string, kind: JournalKind): Promise<void> {
     if (typeof name !== "string" || !/^[^\p{Cc}\p{Cs}]+$/u.test(name) || new TextEncoder().encode(name).length > maxNameBytes) {
-      throw this.calls.refuse(`a durable step needs a name of 1 to ${maxNameBytes} bytes without control characters, not ${JSON.stringify(name)}`);
+      const wanted = `a name of 1 to ${maxNameBytes} bytes without control characters`;
+      throw this.calls.refuse(`a durable step needs ${wanted}, not ${JSON.stringify(name)}`);
     }
-    if (this.#usedNames.has(name)) {
-      throw this.calls.refuse(`the name "${name}" is used twice in one attempt; give each durable step its own name`);
+    if (this.#replay.usedNames.has(name)) {
+      const remedy =
+        kind === JournalKind.WAIT
+          ? `to wait for a signal again, give each wait its own name, as in waitAny(\`${name} \${round}\`, ["${name}"])`
+          : "give each durable step its own name";
+      throw this.calls.refuse(`the name "${name}" is used twice in one attempt; ${remedy}`);
     }
-    this.#usedNames.add(name);
-    const entry = (await (this.#loaded ??= this.#load())).get(name);
+    this.#replay.usedNames.add(name);
+    this.#failures.noteCall(name);
+    await this.#load();
     this.calls.throwIfHalted();
+    const entry = this.#entries.get(name);
     if (entry && entry.kind !== kind) {
       const [was, is] = [entry.kind, kind].map((one) => JournalKind[one]?.toLowerCase());
       throw this.calls.refuse(`"${name}" is recorded as a ${was}, so a ${is} needs another name`);
     }
-    return entry;
   }
 
-  async #load(): Promise<Map<string, JournalEntry>> {
-    const entries = this.#delivery.lease.hasJournal ? await this.store.load().catch(this.#halt) : [];
-    return new Map(entries.map((entry) => [entry.name, entry]));
+  #load(): Promise<void> {
+    return (this.#loaded ??= this.#entries.load().catch(this.#halt));
   }
 
-  #record(name: string, describe: () => NewEntry): Promise<JournalEntry> {
-    try {
-      return this.store.record(name, describe()).catch(this.#halt);
-    } catch (cause) {
-      throw this.calls.refuse(`cannot record durable step "${name}"`, cause);
-    }
+  #record(name: string, entry: NewEntry): Promise<void> {
+    return this.#entries.record(name, entry).catch(this.#halt);
   }
 
   readonly #halt = (error: Error) => Promise.reject(this.calls.halt(error));
 
-  #encode(value: unknown): Uint8Array {
-    const bytes = encodeJson(value);
-    if (bytes.length > maxResultBytes) {
-      throw new RangeError(`its result has ${bytes.length} bytes; the limit is ${maxResultBytes}`);
-    }
-    this.#warnOfChange(findChange(value, decodeJson(bytes), "result"));
-    return bytes;
-  }
-
-  #decode<T>({ name, result }: JournalEntry, decode: (bytes: Uint8Array) => T): T {
+  #decode<T>({ name, result }: JournalEntry, decode: Decode<T>): T {
     try {
-      return decode(result);
+      return decode(result, name);
     } catch (cause) {
       throw this.calls.halt(new Error(`cannot decode the stored value of "${name}"`, { cause }));
     }
   }
 
-  readonly #fromJson: Decode = (bytes) => {
+  readonly #fromJson: Decode = (bytes, name) => {
     const value = decodeJson(bytes);
-    this.#warnOfChange(findRounding(bytes));
+    const rounding = findRounding(bytes);
+    if (rounding !== undefined) {
+      this.calls.warn(`durable step "${name}": ${rounding}; send it as a string`);
+    }
     return value;
   };
-
-  #warnOfChange(change: string | undefined): void {
-    if (change !== undefined) {
-      warnOfUsage(this.#delivery.logger, `a durable step of handler "${this.#delivery.logFields.task}": ${change}; use plain JSON`);
-    }
-  }
 }
 
 function duration(ms: number) {
@@ -200,10 +256,4 @@ function duration(ms: number) {
     throw new RangeError(`want a number of milliseconds, is ${ms}`);
   }
   return durationFromMs(Math.max(0, ms));
-}
-
-/** Returns the key of a step's effects, which is the same in all SDKs. */
-async function stepKey(executionId: string, name: string): Promise<string> {
-  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(`${executionId}\0${name}`));
-  return `step:${Array.from(new Uint8Array(hash, 0, 16), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }

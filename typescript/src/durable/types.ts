@@ -27,6 +27,18 @@ export interface SignalWaitOptions<Payload> {
   parse?: (value: unknown) => Payload;
 }
 
+/** The third argument of `Execution.run`. With it, the step retries its function itself, and its final failure is recorded. */
+export interface RunPolicy {
+  /** How many calls may fail, 1 to 1,000,000. Default: 3. */
+  maxAttempts?: number;
+  /** The delay after the first failure, at most 7 days. It doubles with each further failure. Default: 1 s. */
+  initialBackoffMs?: number;
+  /** The longest delay, at most 7 days. Default: 1 hour, or `initialBackoffMs` if that is longer. */
+  maxBackoffMs?: number;
+  /** The time limit for one call, 1 ms to 30 days. The call then counts as failed, and its signal is aborted. Default: no limit. */
+  timeoutMs?: number;
+}
+
 /** A job that a handler has started. */
 export interface Child<Result = unknown> {
   /** Its name in the parent's journal. */
@@ -62,10 +74,53 @@ export class ChildFailed extends Error {
   }
 }
 
+/**
+ * Thrown by a step whose policy allows no further call. Every replay throws the same, so it is safe to compensate in a `catch`. If the
+ * handler does not catch it, the job becomes a dead letter without a retry.
+ */
+export class StepFailed extends Error {
+  override readonly name = "StepFailed";
+  /** The step's name. */
+  readonly step: string;
+  /** The message of the function's last error. */
+  readonly error: string;
+  /** The name of that error or of its class, such as "TypeError". */
+  readonly errorType: string;
+  /** How many calls have failed. */
+  readonly attempts: number;
+  /** Whether the last call exceeded the policy's timeout. */
+  readonly timedOut: boolean;
+
+  constructor(failure: { step: string; error: string; errorType: string; attempts: number; timedOut: boolean }) {
+    const { step, error, attempts } = failure;
+    const message = `step "${step}" failed after ${attempts} ${attempts === 1 ? "attempt" : "attempts"}${error && `: ${error}`}`;
+    super(message, { cause: new NonRetryable(message) });
+    this.step = step;
+    this.error = error;
+    this.errorType = failure.errorType;
+    this.attempts = attempts;
+    this.timedOut = failure.timedOut;
+  }
+}
+
+/**
+ * Thrown by the durable calls that are waiting when a job with `cleanupTimeout` is cancelled, or else by the next one. Later calls work as
+ * usual, so the handler can clean up. However it ends, the execution ends as cancelled.
+ */
+export class Cancelled extends Error {
+  override readonly name = "Cancelled";
+
+  constructor() {
+    const message = "the execution was cancelled";
+    super(message, { cause: new NonRetryable(message) });
+  }
+}
+
 /** Thrown by a durable call to end an attempt that has to wait. It is not a failure, and the job waits even if the handler catches it. */
 export class Suspended extends Error {
   override readonly name = "Suspended";
-  /** @internal The journal entries to wait for. */ [awaitedKey] = { awaits: [] as string[], awaitsAll: false };
+  /** @internal The journal entries to wait for. Without any, the job resumes at once. */
+  [awaitedKey] = { awaits: [] as string[], awaitsAll: false, receivedOrder: 0 };
 }
 
-brand({ ChildFailed, Suspended });
+brand({ Cancelled, ChildFailed, StepFailed, Suspended });

@@ -21,7 +21,14 @@ async function callServer(e: Delivery, call: ServerCall): Promise<unknown> {
     return e.listItems(call.step, call.pageToken);
   }
   const { store } = e.openJournal()!;
-  return call.method === "load" ? store.load() : store.record(call.name, call.entry);
+  switch (call.method) {
+    case "record":
+      return store.record(call.name, call.entry);
+    case "poll":
+      return store.poll(call.poll);
+    default:
+      return store[call.method]();
+  }
 }
 
 /** The worker's handle on one process or thread. */
@@ -63,7 +70,11 @@ export class Child {
     this.jobs++;
     this.#job = { e, execution, observer: currentWaitObserver() };
     this.#logger = e.logger;
-    this.#spawned.send({ carillon: "run", lease, capturesLogs: e.log.onLines !== undefined, measuresMemory });
+    const { lingerMs, forcesReplay } = e;
+    this.#spawned.send({ carillon: "run", lease, capturesLogs: e.log.onLines !== undefined, measuresMemory, lingerMs, forcesReplay });
+    // The replay happens in the child, which mutes and checks it.
+    e.log.isMuted = false;
+    e.forcesReplay = false;
     e.isKillable = true;
     signal.addEventListener("abort", abort);
     try {
@@ -145,8 +156,12 @@ export class Child {
         return this.#job && callServer(this.#job.e, message.call)
           .then((value) => ({ value }), (error) => ({ error: packError(error) }))
           .then((response) => this.isAlive && this.#spawned.send({ carillon: "response", request: message.request, ...response }));
+      case "endPoll":
+        return this.#job?.e.journal?.store.endPoll();
+      case "journaled":
+        return this.#job && Object.assign(this.#job.e, { failedStep: message.failedStep, uncountedAttempts: message.uncountedAttempts });
       case "suspended":
-        return this.#job?.e.openJournal()?.calls.suspend(message.awaits, message.awaitsAll);
+        return this.#job?.e.openJournal()?.calls.suspend(message.awaited, message.awaited.awaits[0] ?? "");
       case "halted":
         return this.#job?.e.openJournal()?.calls.halt(unpackError(message.error));
       case "wait":

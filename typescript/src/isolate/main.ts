@@ -3,9 +3,10 @@ import { format } from "node:util";
 import { parentPort, Worker } from "node:worker_threads";
 import type { Load } from "../bootstrap.js";
 import type { Delivery } from "../delivery.js";
-import { withDurableOutcome } from "../durable/calls.js";
-import { Journal, type JournalStore } from "../durable/journal.js";
+import { enterHandler, withDurableOutcome } from "../durable/handler.js";
+import { Journal } from "../durable/journal.js";
 import { nodeRuntime } from "../durable/runtime.js";
+import type { JournalStore } from "../durable/store.js";
 import { Suspended } from "../durable/types.js";
 import { Execution } from "../execution.js";
 import { awaitedKey, deliveryKey } from "../keys.js";
@@ -56,7 +57,7 @@ async function loadHandler({ url, parentPid, args }: ToChild & { carillon: "load
   handler = found as Handler;
 }
 
-async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Promise<Uint8Array> {
+async function run({ lease, capturesLogs, lingerMs, forcesReplay }: ToChild & { carillon: "run" }): Promise<Uint8Array> {
   const e = (current = new Execution(lease)[deliveryKey]);
   // What a handler leaves running must not write to the next job.
   const forward = (message: FromChild) => current === e && send(message);
@@ -70,7 +71,16 @@ async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Prom
       callers.set(++requests, ({ value, error }) => (error ? reject(unpackError(error)) : resolve(value as T)));
       send({ carillon: "request", request: requests, call });
     });
-  const store: JournalStore = { load: () => request({ method: "load" }), record: (name, entry) => request({ method: "record", name, entry }) };
+  const store: JournalStore = {
+    load: () => request({ method: "load" }),
+    record: (name, entry) => request({ method: "record", name, entry }),
+    poll: (poll) => request({ method: "poll", poll }),
+    endPoll: () => forward({ carillon: "endPoll" }),
+    confirmLease: () => request({ method: "confirmLease" }),
+  };
+  e.lingerMs = lingerMs;
+  e.forcesReplay = forcesReplay;
+  e.scope = nodeRuntime.newScope(e.logger);
   e.listItems = (step, pageToken) => request({ method: "items", step, pageToken });
   e.newJournal = () => new Journal(e, store, nodeRuntime);
   if (capturesLogs) {
@@ -82,17 +92,23 @@ async function run({ lease, capturesLogs }: ToChild & { carillon: "run" }): Prom
     };
   }
   try {
-    const handle = () => withDurableOutcome(e, () => handler(e.execution, e.control.signal));
+    const handle = () => withDurableOutcome(e, () => enterHandler(e, () => handler(e.execution, e.control.signal)));
     return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), handle));
   } finally {
-    // The worker remembers it too, because its middleware may catch the error.
-    const halted = e.journal?.calls.halted;
-    if (halted instanceof Suspended) {
-      send({ carillon: "suspended", ...halted[awaitedKey] });
-    } else if (halted) {
-      send({ carillon: "halted", error: packError(halted) });
+    if (e.journal) {
+      reportJournal(e, e.journal.calls.halted);
     }
     current = undefined;
+  }
+}
+
+/** The worker remembers what has halted the attempt too, because its middleware may catch the error. */
+function reportJournal({ failedStep, uncountedAttempts }: Delivery, halted: Error | undefined): void {
+  send({ carillon: "journaled", failedStep, uncountedAttempts });
+  if (halted instanceof Suspended) {
+    send({ carillon: "suspended", awaited: halted[awaitedKey] });
+  } else if (halted) {
+    send({ carillon: "halted", error: packError(halted) });
   }
 }
 

@@ -1,6 +1,8 @@
 /** The messages between a worker and the process or thread that runs an isolated handler. */
-import type { NewEntry } from "../durable/journal.js";
-import { NeedsNewerWorker } from "../errors.js";
+import type { Awaits } from "../durable/calls.js";
+import type { NewEntry, Poll } from "../durable/store.js";
+import { Cancelled, StepFailed } from "../durable/types.js";
+import { NeedsNewerServer, NeedsNewerWorker } from "../errors.js";
 import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../execution.js";
 import type { LogLevel } from "../gen/carillon/v1/execution_pb.js";
 import type { Lease } from "../gen/carillon/v1/worker_service_pb.js";
@@ -11,7 +13,7 @@ export const childKey = Symbol.for("carillon.isolated");
 
 export type ToChild =
   | { carillon: "load"; url: string; parentPid: number; args: string[] }
-  | { carillon: "run"; lease: Lease; capturesLogs: boolean; measuresMemory: boolean }
+  | { carillon: "run"; lease: Lease; capturesLogs: boolean; measuresMemory: boolean; lingerMs: number; forcesReplay: boolean }
   | { carillon: "abort"; reason: PackedError[] }
   | { carillon: "response"; request: number; value?: unknown; error?: PackedError[] }
   | { carillon: "exit" };
@@ -25,7 +27,12 @@ export interface Done {
 }
 
 /** A call that the worker makes for a child, since it has the credentials. */
-export type ServerCall = { method: "items"; step: string; pageToken: string } | { method: "load" } | { method: "record"; name: string; entry: NewEntry };
+export type ServerCall =
+  | { method: "items"; step: string; pageToken: string }
+  | { method: "load" }
+  | { method: "record"; name: string; entry: NewEntry }
+  | { method: "poll"; poll: Poll }
+  | { method: "confirmLease" };
 
 export type FromChild =
   | Done
@@ -35,12 +42,17 @@ export type FromChild =
   | { carillon: "warn"; text: string }
   | { carillon: "progress"; progress: Uint8Array }
   | { carillon: "request"; request: number; call: ServerCall }
-  | { carillon: "suspended"; awaits: string[]; awaitsAll: boolean }
+  | { carillon: "endPoll" }
+  | { carillon: "suspended"; awaited: Awaits }
   | { carillon: "halted"; error: PackedError[] }
+  | { carillon: "journaled"; failedStep: string | undefined; uncountedAttempts: number }
   | { carillon: "wait"; change: 1 | -1 };
 
 /** The classes that survive the trip, subclasses first. */
-const classes = [NonRetryable, RetryAfter, Snooze, Release, TimedOut, Interrupted, NeedsNewerWorker, TypeError, RangeError, SyntaxError];
+const classes = [
+  ...[NonRetryable, RetryAfter, Snooze, Release, TimedOut, Interrupted, StepFailed, Cancelled, NeedsNewerServer, NeedsNewerWorker],
+  ...[TypeError, RangeError, SyntaxError],
+];
 
 interface PackedError {
   type: number;

@@ -1,0 +1,124 @@
+import { durationMs } from "@bufbuild/protobuf/wkt";
+import type { Delivery } from "../delivery.js";
+import { Release, Snooze } from "../execution.js";
+import type { StepPolicy } from "../gen/carillon/v1/journal_service_pb.js";
+import { decodeJson, encodeJson, findChange } from "../json.js";
+import { causesAndMembers } from "../outcome.js";
+import { maxResultBytes } from "../result.js";
+import { durationFromMs, onAbort } from "../time.js";
+import { Countdown } from "../timeout.js";
+import type { Calls } from "./calls.js";
+import type { Entries } from "./entries.js";
+import { describeError, encodePolicy } from "./policy.js";
+import type { JournalStore, NewEntry, RunningStep } from "./store.js";
+import { Suspended, type RunPolicy } from "./types.js";
+
+export type StepFunction = (key: string, signal: AbortSignal) => unknown;
+
+/** What a function that has exceeded its policy's timeout fails with. It has the name that `AbortSignal.timeout` uses. */
+class StepTimeout extends Error {
+  override readonly name = "TimeoutError";
+}
+
+/** Calls the functions of an attempt's steps, and describes their outcomes for the journal. */
+export class Functions {
+  constructor(
+    private readonly delivery: Delivery,
+    private readonly calls: Calls,
+    private readonly entries: Entries,
+    private readonly store: JournalStore,
+  ) {}
+
+  /** Calls a function once, and returns the entry to record. It throws an error that is not to be recorded. */
+  async call(name: string, fn: StepFunction, given: RunPolicy | undefined): Promise<NewEntry> {
+    const earlier = this.entries.get(name);
+    const policy = given === undefined ? earlier?.policy : this.#check(name, () => encodePolicy(given));
+    const step = await this.#prepare(name);
+    const began = performance.now();
+    const runTime = () => durationFromMs(performance.now() - began);
+    let value: unknown;
+    try {
+      value = await (policy ? this.#callWithSignal(step, fn, policy) : this.calls.runFunction(step, () => (fn as PlainFunction)(step.key)));
+    } catch (error) {
+      if (policy === undefined || !this.#isFailure(error)) {
+        this.entries.unreserve(name);
+        throw error;
+      }
+      const attempt = (earlier?.failures ?? 0) + 1;
+      const timedOut = error instanceof StepTimeout;
+      return { case: "failure", value: { ...describeError(error), attempt, timedOut, policy, runTime: runTime() } };
+    }
+    return { case: "run", value: { runTime: runTime(), policy, result: this.#check(name, () => this.#encode(name, value)) } };
+  }
+
+  /** Makes sure that the outcome can be recorded. */
+  async #prepare(name: string): Promise<RunningStep> {
+    const limit = this.entries.reserve(name);
+    if (limit !== undefined) {
+      throw this.calls.refuse(`durable step "${name}" was not called, because the journal has reached its limit of ${limit}`);
+    }
+    const key = await stepKey(this.delivery.id, name);
+    await this.store.confirmLease().catch((error: Error) => Promise.reject(this.calls.halt(error)));
+    this.calls.throwIfHalted();
+    this.delivery.log.isMuted = false;
+    return { name, key };
+  }
+
+  /** JavaScript cannot stop a function, so one that ignores its signal after the timeout is left running. */
+  async #callWithSignal(step: RunningStep, fn: StepFunction, { timeout }: StepPolicy): Promise<unknown> {
+    const attempt = this.delivery.control.signal;
+    const control = new AbortController();
+    const stopListening = onAbort(attempt, () => control.abort(attempt.reason));
+    let countdown: Countdown | undefined;
+    try {
+      return await new Promise((resolve, reject) => {
+        countdown =
+          timeout &&
+          new Countdown(durationMs(timeout), () => {
+            const error = new StepTimeout(`timed out after ${durationMs(timeout)} ms`);
+            reject(error);
+            control.abort(error);
+          });
+        this.calls.runFunction(step, () => fn(step.key, control.signal)).then(resolve, reject);
+      });
+    } finally {
+      countdown?.stop();
+      stopListening();
+    }
+  }
+
+  /** The end of the attempt is not a failure of the step, and neither is a request to end it. */
+  #isFailure(error: unknown): boolean {
+    const endsAttempt = (one: unknown) => [Snooze, Release, Suspended].some((type) => one instanceof type) || one === this.calls.halted;
+    return !this.delivery.control.signal.aborted && !causesAndMembers(error).filter(Boolean).some(endsAttempt);
+  }
+
+  #encode(name: string, value: unknown): Uint8Array {
+    const bytes = encodeJson(value);
+    if (bytes.length > maxResultBytes) {
+      throw new RangeError(`its result has ${bytes.length} bytes; the limit is ${maxResultBytes}`);
+    }
+    const change = findChange(value, decodeJson(bytes), "result");
+    if (change !== undefined) {
+      this.calls.warn(`durable step "${name}": ${change}; return plain JSON, and restore the value after the step`);
+    }
+    return bytes;
+  }
+
+  #check<T>(name: string, encode: () => T): T {
+    try {
+      return encode();
+    } catch (cause) {
+      throw this.calls.refuse(`cannot record durable step "${name}"`, cause);
+    }
+  }
+}
+
+/** A function without a policy gets no signal, because it may have an optional second parameter. */
+type PlainFunction = (key: string) => unknown;
+
+/** Returns the key of a step's effects, which is the same in all SDKs. */
+async function stepKey(executionId: string, name: string): Promise<string> {
+  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(`${executionId}\0${name}`));
+  return `step:${Array.from(new Uint8Array(hash, 0, 16), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+}

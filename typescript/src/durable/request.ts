@@ -1,0 +1,78 @@
+import { JournalState } from "../gen/carillon/v1/journal_service_pb.js";
+import type { Entries } from "./entries.js";
+
+/** What a durable call is waiting for. */
+export interface Demand {
+  /** A "wait" is also a sleep. A "child" is the end of one child, and a "gather" that of several. */
+  kind: "step" | "start" | "wait" | "child" | "gather";
+  /** Returns the entries that must have finished. */
+  names(): string[];
+  /** Records the first of these entries if it is missing. For a step it calls the function, also after each retry delay. */
+  work?: () => Promise<void>;
+}
+
+/** A durable call whose outcome the handler has not received. */
+export class Request {
+  readonly outcome: Promise<void>;
+  resolve!: () => void;
+  reject!: (error: unknown) => void;
+  isWorking = false;
+  /** Whether the handler has received a cancellation since it made the call. */
+  isCancelled = false;
+  /** Whether the handler has received another outcome since then, which may have won a race against this one. */
+  wasOvertaken = false;
+  /** An error that the journal does not have. It comes after all the outcomes that were known when it was thrown. */
+  unrecorded: { error: unknown; order: number } | undefined;
+
+  constructor(
+    readonly demand: Demand,
+    private readonly entries: Entries,
+  ) {
+    this.outcome = new Promise((resolve, reject) => {
+      this.resolve = resolve;
+      this.reject = reject;
+    });
+  }
+
+  get name(): string {
+    return this.demand.names()[0] ?? "";
+  }
+
+  /** Whether it waits for the server, and not for its own function or write. */
+  get isWait(): boolean {
+    return this.demand.kind !== "step" && this.demand.kind !== "start";
+  }
+
+  /** Whether it is a step whose function has failed, and may be called again. */
+  get isRetry(): boolean {
+    return this.demand.kind === "step" && !this.unrecorded && this.entries.get(this.name)?.state === JournalState.PENDING;
+  }
+
+  /** Reports whether it is a step that was waiting for its retry when the journal gave out a number. */
+  wasDelayedAt(order: number): boolean {
+    return this.isRetry && this.entries.get(this.name)!.position < order;
+  }
+
+  /** Returns the place of its outcome among the others, or undefined if it has none yet. */
+  order(): number | undefined {
+    if (this.unrecorded) {
+      return this.unrecorded.order;
+    }
+    if (this.demand.kind === "start" || (this.isCancelled && this.isRetry)) {
+      return this.entries.get(this.name)?.position;
+    }
+    let last = 0;
+    for (const name of this.demand.names()) {
+      const order = this.entries.get(name)?.finishOrder;
+      if (!order) {
+        return undefined;
+      }
+      last = Math.max(last, order);
+    }
+    return last;
+  }
+
+  unfinishedNames(): string[] {
+    return this.order() === undefined ? this.demand.names().filter((name) => !this.entries.get(name)?.finishOrder) : [];
+  }
+}

@@ -1,0 +1,108 @@
+// Jobs that clean up when they are cancelled.
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { Cancelled, connect, durationFromMs, isolate, type Execution } from "@carillon-scheduler/client/node";
+import { ExecutionState } from "@carillon-scheduler/client/v1";
+import { tidy } from "./durable-handlers.js";
+import { client, day, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, routesOf, server, type Body } from "./durable-jobs.js";
+import { eventually } from "./server.js";
+
+const options = { cleanupTimeout: durationFromMs(day), lease: durationFromMs(day) };
+
+interface Job {
+  execution(): Promise<{ id: string; state: ExecutionState }>;
+}
+
+const cancel = async (job: Job) => client.executions.cancelExecution({ id: (await job.execution()).id });
+const isCancelled = async (job: Job) => (await job.execution()).state === ExecutionState.CANCELLED;
+
+/** Returns a handler that cleans up with two steps and a sleep, so that the cancellation is replayed. */
+function withCleanup(body: (e: Execution) => Promise<unknown>, ran: string[]): Body {
+  return async (e) => {
+    try {
+      await body(e);
+    } catch (error) {
+      if (error instanceof Cancelled) {
+        await e.run("refund", () => ran.push("refund"));
+        await e.sleep("pause", 1000);
+        await e.run("notify", () => ran.push("notify"));
+      }
+      throw error;
+    }
+  };
+}
+
+const waits: Record<string, (e: Execution) => Promise<unknown>> = {
+  "a sleep": (e) => e.sleep("long", 30 * day),
+  "a wait": (e) => e.wait("never"),
+  "a child's result": async (e) => (await e.start("child", { queue: "unserved" })).result(),
+  "a retry delay": (e) => e.run("ship", () => assert.notEqual(e.attempt, 1), { initialBackoffMs: 500 }),
+  "a race": (e) => Promise.race([e.wait("never"), e.sleep("long", 30 * day)]),
+};
+for (const [name, wait] of Object.entries(waits)) {
+  test(`${name} throws Cancelled, and the handler can then run steps and sleep`, async (t) => {
+    const ran: string[] = [];
+    const job = await launch(t, routesOf(withCleanup(wait, ran)), parent, {}, options);
+    await cancel(job);
+    await server.advance(2000);
+    assert.deepEqual([ran, await isCancelled(job), job.warnings], [["refund", "notify"], true, []]);
+  });
+}
+
+/** Cancels a job while the function `ship` runs, and returns the steps that have run in the end. */
+async function cancelDuringStep(t: TestContext, body: (e: Execution, ship: () => Promise<void>) => Promise<unknown>): Promise<string[]> {
+  const ran: string[] = [];
+  const [running, cancelled] = [gate(), gate()];
+  const ship = async () => {
+    running.open();
+    await cancelled.opened;
+    ran.push("ship");
+  };
+  const charged = (e: Execution) => e.run("charge", () => 1).then(() => body(e, ship));
+  const job = await launchWith(t, connect(server.address), withCleanup(charged, ran), options);
+  await running.opened;
+  await cancel(job);
+  cancelled.open();
+  await eventually(async () => (await jump(1000), isCancelled(job)), () => "the job is cancelled");
+  return ran;
+}
+
+const invoice = (e: Execution) => e.run("invoice", () => assert.fail("the call after a cancellation must not run"));
+
+test("a running function finishes, and the next call throws Cancelled", async (t) => {
+  const ran = await cancelDuringStep(t, (e, ship) => e.run("ship", ship).then(() => invoice(e)));
+  assert.deepEqual(ran, ["ship", "refund", "notify"]);
+});
+
+test("a function that fails after the cancellation is not retried", async (t) => {
+  const ran = await cancelDuringStep(t, (e, ship) => e.run("ship", () => ship().then(() => assert.fail()), { initialBackoffMs: 0 }));
+  assert.deepEqual(ran, ["ship", "refund", "notify"]);
+});
+
+test("the loser of an earlier race does not swallow the cancellation", async (t) => {
+  const ran = await cancelDuringStep(t, async (e, ship) => {
+    const timer = async () => await e.sleep("timer", 30 * day);
+    await Promise.race([timer(), e.run("approve", () => true)]);
+    await e.run("ship", ship);
+    await invoice(e);
+  });
+  assert.deepEqual(ran, ["ship", "refund", "notify"]);
+});
+
+test("a handler can await its running step before it cleans up", async (t) => {
+  const ran = await cancelDuringStep(t, async (e, ship) => {
+    const waiting = e.wait("never");
+    await e.run("pack", () => 1);
+    const shipping = e.run("ship", ship);
+    await waiting.finally(() => shipping);
+  });
+  assert.deepEqual(ran, ["ship", "refund", "notify"]);
+});
+
+test("an isolated handler cleans up in finally", async (t) => {
+  const job = await launch(t, isolate(handlersUrl, { mode: "thread" }), tidy, {}, options);
+  assert.deepEqual(await namesOf(job.id), ["never"]);
+  await cancel(job);
+  await server.advance(0);
+  assert.deepEqual([(await namesOf(job.id)).at(-1), await isCancelled(job), job.warnings], ["unlock", true, []]);
+});

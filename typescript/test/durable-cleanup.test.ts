@@ -1,10 +1,12 @@
 // Jobs that clean up when they are cancelled.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { Cancelled, connect, durationFromMs, isolate, type Execution } from "@carillon-scheduler/client/node";
+import { Cancelled, connect, durationFromMs, isolate, route, type Execution } from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
+import { checkout, checkoutHandler } from "../examples/checkout.js";
 import { tidy } from "./durable-handlers.js";
-import { client, day, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, routesOf, server, type Body } from "./durable-jobs.js";
+import { client, day, executionOf, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, routesOf } from "./durable-jobs.js";
+import { server, type Body } from "./durable-jobs.js";
 import { eventually } from "./server.js";
 
 const options = { cleanupTimeout: durationFromMs(day), lease: durationFromMs(day) };
@@ -105,4 +107,18 @@ test("an isolated handler cleans up in finally", async (t) => {
   await cancel(job);
   await server.advance(0);
   assert.deepEqual([(await namesOf(job.id)).at(-1), await isCancelled(job), job.warnings], ["unlock", true, []]);
+});
+
+test("the guide's checkout ships or refunds each order, with a replay before each outcome", async (t) => {
+  const ledger: Record<string, string[]> = { packed: [], broken: [], cancelled: [] };
+  const service = (action: string) => (order: string) =>
+    action === "ship" && order === "broken" ? Promise.reject(new Error("down")) : Promise.resolve(void ledger[order]!.push(action));
+  const handler = route(checkoutHandler({ charge: service("charge"), ship: service("ship"), refund: service("refund") }));
+  t.after(server.work({ queues: ["default"] }, handler, { forceReplay: true }));
+  await Promise.all(Object.keys(ledger).map((id) => checkout.enqueue(client, id, { id })));
+  await server.advance(1000);
+  await client.signalJob("packed", "packed");
+  await cancel({ execution: () => executionOf("cancelled") });
+  await server.advance(2 * day);
+  assert.deepEqual(ledger, { packed: ["charge", "ship"], broken: ["charge", "refund"], cancelled: ["charge", "refund"] });
 });

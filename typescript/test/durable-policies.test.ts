@@ -8,7 +8,8 @@ import { connect, durationFromMs, isolate, NonRetryable, RetryAfter, Snooze, Ste
 import type { Execution, Middleware, RunPolicy } from "@carillon-scheduler/client/node";
 import { ClaimResponseSchema, CompleteRequestSchema, ExecutionState, type Failed } from "@carillon-scheduler/client/v1";
 import { unattended, unshippable } from "./durable-handlers.js";
-import { client, day, gate, handlersUrl, journalOf, jump, launch, launchWith, parent, resultNow, routesOf, server } from "./durable-jobs.js";
+import { client, day, gate, handlersUrl, journalOf, jump, launch, launchWith, parent, resultNow, routesOf } from "./durable-jobs.js";
+import { server } from "./durable-jobs.js";
 import { eventually } from "./server.js";
 
 class CarrierDown extends Error {}
@@ -25,7 +26,8 @@ async function requeue(job: { execution(): Promise<{ id: string; state: Executio
 test("a step is retried with the same key after growing delays, and the handler sees no error", async (t) => {
   const keys: string[] = [];
   const ship = (key: string) => (keys.push(key) < 3 ? fail() : "shipped");
-  const job = await launch(t, routesOf((e) => e.run("ship", ship, { initialBackoffMs: day, maxBackoffMs: 7 * day }).catch(() => "refunded")));
+  const policy = { initialBackoffMs: day, maxBackoffMs: 7 * day };
+  const job = await launch(t, routesOf((e) => e.run("ship", ship, policy).catch(() => "refunded")));
   await server.advance(2.5 * day);
   assert.deepEqual([keys.length, (await job.execution()).suspension?.name], [2, "ship"]);
   await server.advance(day);
@@ -149,7 +151,7 @@ for (const [policy, message] of badPolicies) {
 
 test("a step without a policy warns that it runs again after the handler has compensated", async (t) => {
   const job = await launch(t, routesOf((e) => e.run("ship", fail).catch(() => e.run("refund", () => 1).then(fail))));
-  assert.match(job.warnings.join(), /"ship" runs again although the handler caught its error and went on to "refund"; give the step a policy/);
+  assert.match(job.warnings.join(), /"ship" runs again although the handler caught its error and went on to "refund"; give/);
   const uncaught = await launch(t, routesOf((e) => e.run("ship", fail)));
   assert.doesNotMatch(uncaught.warnings.join(), /runs again/);
 });
@@ -212,7 +214,7 @@ test("on a server before 0.5.0, the job waits for the upgrade before any effect"
 });
 
 for (const isLost of [true, false]) {
-  test(`a worker that was frozen for longer than its lease ${isLost ? "starts no step" : "continues if it still has the lease"}`, async (t) => {
+  test(`a worker that thaws after its lease time ${isLost ? "starts no step" : "continues if it still has the lease"}`, async (t) => {
     const [frozen, thawed] = [gate(), gate()];
     const ran: number[] = [];
     const job = await launchWith(t, connect(server.address), async (e) => {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -89,6 +90,47 @@ func TestSignalsAreIdempotentAndAppearInTheJournal(t *testing.T) {
 	s.Advance(time.Second)
 	s.expectLines("executions journal "+id, "approved wait done .* received signal approved true -", `ship child pending .* \{order-42\}.*`)
 	s.prints("", "executions journal -o json --limit 1 "+id, exit.OK, `"entries": \[`, `"result": "InBhaWQi"`, "more than 1")
+}
+
+// sellOrder charges at the second attempt, and then fails to ship. When it is cancelled, it fails to refund.
+func sellOrder(ctx context.Context, e *client.Execution) ([]byte, error) {
+	run := func(name string, result error) error {
+		policy := durable.Policy{MaxAttempts: 4, InitialBackoff: time.Minute, Timeout: 30 * time.Second}
+		_, err := durable.RunWith(ctx, name, policy, func(context.Context) (int, error) { return 7, result })
+		return err
+	}
+	var outage error
+	if e.Attempt == 1 {
+		outage = &net.AddrError{Err: "no route", Addr: "bank"}
+	}
+	if err := run("charge", outage); err != nil {
+		return nil, err
+	}
+	err := run("ship", errors.New("no van\nat all"))
+	if errors.Is(err, durable.ErrCancelled) {
+		err = run("refund", client.NonRetryable(errors.New("account closed")))
+	}
+	return nil, err
+}
+
+func TestAJournalShowsPoliciesFailuresAndTheCancellation(t *testing.T) {
+	s := startReal(t)
+	if _, err := s.Client().Create(t.Context(), client.Job{ID: "order-42", CleanupTimeout: time.Hour}); err != nil {
+		t.Fatal(err)
+	}
+	s.Work(client.WorkerConfig{Queues: []string{"default"}, Logger: slog.New(slog.DiscardHandler)}, sellOrder)
+	s.Advance(90 * time.Second)
+	id := s.onlyExecution("--suspended")
+	s.expectLines("executions journal "+id,
+		`charge run done 2 of 4 [\d.]+\S*s .* backoff 1m to 1h, timeout 30s 7 \*net.AddrError: address bank: no route`,
+		`ship run retrying 1 of 4 \S+ \S+ - \S+Z backoff 1m to 1h, timeout 30s - .*no van…`)
+	s.prints("", "executions journal -o json "+id, exit.OK, `"maxAttempts": 4`, `"timeout": "30s"`, `"failures": 1`, `"runTime"`, `"errorType"`)
+	s.prints("", "jobs explain order-42", exit.OK, `step-retry: .* retries its step "ship" at .*, after attempt 1 of 4`)
+
+	s.must("executions", "cancel", id)
+	s.Advance(time.Second)
+	s.expectLines("executions journal "+id, `- cancellation done - - \S+ \S+ \S+Z - - -`, "refund run failed 1 of 4 .* not retryable; .*account closed")
+	s.prints("", "jobs explain order-42", exit.OK, "cancelled: .*ran to its end", `step-failed: .*"refund"`)
 }
 
 func TestARequeueForgetsACancelledChild(t *testing.T) {

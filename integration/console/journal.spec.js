@@ -67,7 +67,7 @@ test("the timeline shows each step's attempts, duration and error", async ({ pag
   // The worker still has its lease.
   await open("execution", { id: lease.executionId });
   await expect(page.locator(".explanation")).toContainText([`is waiting for the signal "address changed"`, `retries its step "refund"`]);
-  await expect(item("charge")).toContainText(/Done.*with retries.*attempts: 2 of 3.*the latest attempt took 340 ms.*pay_123/s);
+  await expect(item("charge")).toContainText(/Done.*with retries.*attempts: 2 of 3.*the latest attempt took 340 ms.*Attempt 1: Gateway.*pay_123/s);
   await expect(item("reserve")).toContainText("1.5 s");
   await expect(item("label-" + "y".repeat(120))).toContainText(/Failed.*80 ms.*not retryable.*onerror.*no delivery/s);
   await expect(item("refund")).toContainText(/Retrying.*attempt 1 timed out.*backoff 10 min to 1 h, timeout 30 s.*next attempt at.*no response/s);

@@ -91,6 +91,9 @@ func newJournalRow(r *request, e *v1.Execution, entry, cancellation *v1.JournalE
 		row.DeadlineLabel = deadlineLabels[entry.Kind]
 	}
 	row.setTimes(r.now)
+	if isInterrupted {
+		row.end = cancellation.CreateTime.AsTime()
+	}
 	row.setOutcome(r, e)
 	return row
 }
@@ -132,6 +135,9 @@ func (row *journalRow) setTimes(now time.Time) {
 func (row *journalRow) setOutcome(r *request, e *v1.Execution) {
 	row.ID = fmt.Sprintf("entry-%d-%d-%d-%d", e.RequeuesTotal, row.Position, row.State, row.Failures)
 	row.Failure = statename.EntryError(row.JournalEntry)
+	if row.Failure != "" && row.Failures > 0 && row.State == v1.JournalState_JOURNAL_STATE_DONE {
+		row.Failure = fmt.Sprintf("Attempt %d: %s", row.Failures, row.Failure)
+	}
 	switch isDone := row.State == v1.JournalState_JOURNAL_STATE_DONE; {
 	case row.Kind == v1.JournalKind_JOURNAL_KIND_SLEEP, isCancellation(row.JournalEntry):
 	case isDone:

@@ -384,7 +384,7 @@ def test_a_requeue_can_forget_a_failed_child(app, work):
 def test_once_applies_each_step_once(app, work, cleanup):
     database = cleanup.enter_context(contextlib.closing(sqlite3.connect(":memory:", check_same_thread=False)))
     database.executescript(run(binary(), "outbox", "schema", "--database", "sqlite"))
-    applied = []
+    applied, failures = [], iter([True, False])
 
     def write(fails):
         carillon.once(database, lambda cursor: applied.append(current().durable_key()), strict=True)
@@ -396,7 +396,7 @@ def test_once_applies_each_step_once(app, work, cleanup):
         with contextlib.suppress(OSError):
             current().run("a", write, True)
         current().run("a", write, False)
-        current().run("b", write, False)
+        current().with_policy(initial_backoff=0).run("b", lambda: write(next(failures)))
         return current().id
 
     work(app)

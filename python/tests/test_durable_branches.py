@@ -7,7 +7,6 @@ import threading
 import time
 
 import pytest
-import uvloop
 from support import HANG, eventually, outcomes_of
 from test_durable import DAY, task_group
 
@@ -218,6 +217,25 @@ def test_branches_that_wait_for_each_other_are_suspended_and_see_no_false_result
     assert seen == ["tidy", [None, None, 1]]
 
 
+def test_a_failed_attempt_ends_the_branches_that_wait_for_each_other(app, work):
+    @app.task
+    async def misuse():
+        job, done = current(), asyncio.Event()
+
+        async def twice():
+            await job.run_async("a", int)
+            await job.run_async("a", int)
+            done.set()
+
+        task = asyncio.create_task(twice())
+        await done.wait()
+        await task
+
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="used twice"):
+        misuse.enqueue().result(HANG)
+
+
 def test_the_loser_of_a_race_is_recorded_before_the_task_succeeds(app, work):
     @app.task
     async def race():
@@ -246,7 +264,7 @@ def test_a_blocking_wait_suspends_an_async_task(app, work):
 
 
 def test_a_worker_on_uvloop_keeps_the_task_factory_of_its_application(app):
-    made = []
+    uvloop, made = pytest.importorskip("uvloop"), []
 
     def factory(loop, coroutine, **options):
         made.append(coroutine.__qualname__)
@@ -265,6 +283,7 @@ def test_a_worker_on_uvloop_keeps_the_task_factory_of_its_application(app):
         finally:
             worker.stop()
             await working
+            await asyncio.sleep(0)  # Otherwise uvloop closes before it has finalized the worker's generators.
 
     assert uvloop.run(main()) == [None] and "Execution.sleep_async" in made
 

@@ -91,6 +91,28 @@ def test_a_requeue_repeats_the_step_whose_failure_ended_the_job(app, work, combi
     assert job.result(HANG) == ["label"]
 
 
+def test_a_branch_that_has_not_begun_does_not_run_after_the_failure(app, work):
+    errors, ran = [OSError()], []
+
+    @app.task
+    async def order():
+        steps, limit = current().with_policy(max_attempts=1), asyncio.Semaphore(1)
+
+        async def ship(name):
+            async with limit:
+                await steps.run_async(name, lambda: fail(errors.pop()) if errors else ran.append(name))
+
+        await asyncio.gather(ship("a"), ship("b"))
+
+    work(app)
+    with pytest.raises(carillon.JobFailed, match="'a' failed"):
+        (job := order.enqueue()).result(HANG)
+    assert not ran
+    job.requeue()
+    job.result(HANG)
+    assert ran == ["a", "b"]
+
+
 def test_a_function_is_stopped_at_its_timeout(app, work):
     def spin():
         while True:

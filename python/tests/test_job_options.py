@@ -35,7 +35,7 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
     attempts = dict(queue=queue, priority=1, retry=retry, lease=5, attempt_timeout=5, headers={"a": "b"})
     app.job("a", tenant="default", labels={"a": "b"}, start_deadline=60, retention=3600, unique_key="k", **attempts).enqueue()
     app.job("a", delay=5, debounce_key="k", debounce_max_wait=60, supersede_retries=True).enqueue()
-    app.job("a", sequence_key="k", sequence_on_failure="continue").enqueue()
+    app.job("a", sequence_key="k", sequence_on_failure="continue", cleanup_timeout=60).enqueue()
     assert app.job("a", at=SOON, fairness_key="k", tag_id=True, catch_up="all", catch_up_window=600).enqueue().id.startswith("{")
     first = app.step("a", payload=1, **attempts)
     app.workflow(first, app.step("b", for_each=first, parallelism=2), app.step("c", payload_from=first, when="always")).enqueue()

@@ -65,6 +65,7 @@ class AttemptOptions:
 
     wait_for_upgrade: float
     linger: float
+    in_own_process: bool
     forces_replay: bool = False
 
 
@@ -131,7 +132,7 @@ class Attempt:
 
     def give_up_slot(self) -> None:
         """Suspends the task now if it is lingering."""
-        _background.post(self.execution._carillon_scheduler.give_up_slot)
+        _background.post(self.execution._carillon_scheduler().give_up_slot)
 
     def send(self, kind: str, *details: object) -> None:
         self.host.send((kind, self._number, *details))
@@ -142,7 +143,7 @@ class Attempt:
             self.execution.cancelled.set()
             self._journal.stop_functions(Abandonable.cancel)
             if self._journal.is_used:
-                _background.post(self.execution._carillon_scheduler.wake)
+                _background.post(self.execution._carillon_scheduler().wake)
             if self._coroutine:
                 self._coroutine.cancel()
         if reason == "timeout" and not self._coroutine:
@@ -215,8 +216,8 @@ class Attempt:
                     has_failed = False
                 finally:
                     self._set_thread(None)
-                    if self._close():
-                        _background.run(self.execution._carillon_scheduler.close(has_failed=has_failed))
+                    if self._close(has_failed):
+                        _background.run(self.execution._carillon_scheduler().close())
             outcome = self._success(result)
         except BaseException as error:  # Even sys.exit() must fail only this attempt.
             outcome = self._failure(error)
@@ -246,14 +247,15 @@ class Attempt:
             has_failed = False
             return result
         finally:
-            if sys.exc_info()[0] is not GeneratorExit and self._close():  # An abandoned task cannot wait.
-                closing = _background.start(self.execution._carillon_scheduler.close(has_failed=has_failed))
+            if sys.exc_info()[0] is not GeneratorExit and self._close(has_failed):  # An abandoned task cannot wait.
+                closing = _background.start(self.execution._carillon_scheduler().close())
                 while not closing.done():
                     with contextlib.suppress(asyncio.CancelledError):  # An interruption reaches the calls through stop_functions.
                         await asyncio.wait([closing])
 
-    def _close(self) -> bool:
+    def _close(self, has_failed: bool) -> bool:
         """Refuses new durable calls, and reports whether the task has made any."""
+        self._journal.has_failed = has_failed
         self._journal.is_closed, self._journal.is_repeating = True, False
         return self._journal.is_used or self.host.options.forces_replay  # A replay that makes no call may have skipped some.
 
@@ -318,7 +320,7 @@ class Attempt:
             failed["error"] = text.partition(": ")[2] or text
         if isinstance(error, NonRetryable | _Recorded):
             failed["nonRetryable"] = True
-        if isinstance(error, StepFailed) and self.execution._carillon_scheduler.names.is_last_word(error.step):
+        if isinstance(error, StepFailed) and self.execution._carillon_scheduler().names.is_last_word(error.step):
             failed["failedStep"] = error.step
         if isinstance(error, RetryAfter):
             failed["retryAfter"] = duration("delay", error.delay)
@@ -342,8 +344,11 @@ def _scheduler(host: Host, number: int, lease: Message, journal: Journal) -> Sch
         with contextlib.suppress(RuntimeError):  # The worker has ended.
             host.loop.call_soon_threadsafe(host.send, (kind, number, *details))
 
-    store = ServerStore(host.batcher, lease, journal.interrupted, functools.partial(send, "lost"))
     timeout = parse_duration(lease["attemptTimeout"]) if "attemptTimeout" in lease else math.inf
+    item: Message = {"executionId": lease["executionId"], "leaseToken": lease["leaseToken"]}
+    if host.options.in_own_process and timeout < math.inf:
+        item["workerEnforcesTimeout"] = True
+    store = ServerStore(host.batcher, lease, {"worker": host.worker, "items": [item]}, journal.interrupted, functools.partial(send, "lost"))
     linger = Linger(host.options.linger, lease["received"] + timeout / 2, functools.partial(send, "lingering"))
     return Scheduler(journal, store, linger, received_order=lease.get("receivedOrder", 0), forces_replay=host.options.forces_replay)
 

@@ -301,10 +301,12 @@ class JobHandle(Generic[R_co]):
     async def cancel_async(self, *, skip_cleanup: bool = False) -> None:
         if not (execution := await self._execution()):  # A paused job has none.
             return await self._client.delete(self.id, tenant=self.tenant)
+        method, forced = "ExecutionService/CancelExecution", {"id": execution["id"], "skipCleanup": True}
         try:
-            fields, revision = ({"skipCleanup": True}, (4, "skip_cleanup")) if skip_cleanup else ({}, (1, ""))
-            method, request = "ExecutionService/CancelExecution", {"id": execution["id"], **fields}
-            await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
+            if skip_cleanup:
+                await self._client._carillon_run(lambda connection: connection.call(method, forced, revision=(4, "skip_cleanup")))
+            else:
+                await self._client.call(method, {"id": execution["id"]}, idempotent=True)
         except CarillonError as error:
             if error.code != "failed_precondition":
                 raise

@@ -92,9 +92,8 @@ class Execution:
         self._carillon_make_scheduler: Callable[[Journal], Scheduler] = lambda journal: Scheduler(journal, Store(), Linger())
         self._carillon_schedulers: dict[None, Scheduler] = {}
 
-    @property
     def _carillon_scheduler(self) -> Scheduler:
-        """Is made at the first durable call. If threads make one each, setdefault picks the same for all."""
+        """Makes the scheduler at the first durable call. If threads make one each, setdefault picks the same for all."""
         made = self._carillon_schedulers
         return made.get(None) or made.setdefault(None, self._carillon_make_scheduler(self._carillon_journal))
 
@@ -171,10 +170,10 @@ class Execution:
 
     def sleep(self, name: str, until: Duration | datetime) -> None:
         """Suspends the task for a duration, which counts from the first call, or until a time. The past means no wait."""
-        run_inline(Call(self._carillon_scheduler).sleep(name, until))
+        run_inline(Call(self._carillon_scheduler()).sleep(name, until))
 
     async def sleep_async(self, name: str, until: Duration | datetime) -> None:
-        await AsyncCall(self._carillon_scheduler).sleep(name, until)
+        await AsyncCall(self._carillon_scheduler()).sleep(name, until)
 
     @overload
     def wait(self, signal: str, timeout: Duration | None = None) -> Any: ...
@@ -182,42 +181,42 @@ class Execution:
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     def wait(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
         """Suspends the task until it has the signal. Returns the payload, True if that is absent, or None at the timeout."""
-        return run_inline(Call(self._carillon_scheduler).wait(signal, timeout, payload_type))
+        return run_inline(Call(self._carillon_scheduler()).wait(signal, timeout, payload_type))
 
     @overload
     async def wait_async(self, signal: str, timeout: Duration | None = None) -> Any: ...
     @overload
     async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: type[_R]) -> _R | None: ...
     async def wait_async(self, signal: str, timeout: Duration | None = None, *, payload_type: Any = Any) -> Any:
-        return await AsyncCall(self._carillon_scheduler).wait(signal, timeout, payload_type)
+        return await AsyncCall(self._carillon_scheduler()).wait(signal, timeout, payload_type)
 
     def wait_any(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
         """Suspends the task until it has one of up to 100 signals. Returns the first, or None at the timeout."""
-        return run_inline(Call(self._carillon_scheduler).wait_any(name, signals, timeout))
+        return run_inline(Call(self._carillon_scheduler()).wait_any(name, signals, timeout))
 
     async def wait_any_async(self, name: str, signals: Iterable[str], timeout: Duration | None = None) -> Signal | None:
-        return await AsyncCall(self._carillon_scheduler).wait_any(name, signals, timeout)
+        return await AsyncCall(self._carillon_scheduler()).wait_any(name, signals, timeout)
 
     def start(self, name: str, job: Startable[_R]) -> Child[_R]:
         """Creates a child from task.job(...) or a workflow. It is cancelled if this job ends first, other than as a dead letter."""
-        return run_inline(Call(self._carillon_scheduler).start(name, job))
+        return run_inline(Call(self._carillon_scheduler()).start(name, job))
 
     async def start_async(self, name: str, job: Startable[_R]) -> Child[_R]:
-        return await AsyncCall(self._carillon_scheduler).start(name, job)
+        return await AsyncCall(self._carillon_scheduler()).start(name, job)
 
     def gather(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
         """Suspends the task until all the children have ended. Returns a result or a JobFailed for each, in order."""
-        return run_inline(Call(self._carillon_scheduler).gather(children))
+        return run_inline(Call(self._carillon_scheduler()).gather(children))
 
     async def gather_async(self, children: Iterable[Child[_R]]) -> list[_R | JobFailed]:
-        return await AsyncCall(self._carillon_scheduler).gather(children)
+        return await AsyncCall(self._carillon_scheduler()).gather(children)
 
     def first(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
         """Suspends the task until one of up to 100 children has ended. Returns the first, or None at the timeout."""
-        return run_inline(Call(self._carillon_scheduler).first(name, children, timeout))
+        return run_inline(Call(self._carillon_scheduler()).first(name, children, timeout))
 
     async def first_async(self, name: str, children: Iterable[Child[_R]], timeout: Duration | None = None) -> Child[_R] | None:
-        return await AsyncCall(self._carillon_scheduler).first(name, children, timeout)
+        return await AsyncCall(self._carillon_scheduler()).first(name, children, timeout)
 
     @contextlib.contextmanager
     def _carillon_as_current(self) -> Iterator[None]:
@@ -237,12 +236,12 @@ class StepRunner:
         self._policy = policy
 
     def run(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        call = Call(self._execution._carillon_scheduler)
+        call = Call(self._execution._carillon_scheduler())
         with self._execution._carillon_as_current():
             return cast(_R, run_inline(call.run(name, functools.partial(function, *args, **kwargs), self._policy)))
 
     async def run_async(self, name: str, function: Callable[_P, Awaitable[_R]], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
-        call = AsyncCall(self._execution._carillon_scheduler)
+        call = AsyncCall(self._execution._carillon_scheduler())
         return cast(_R, await call.run(name, functools.partial(function, *args, **kwargs), self._policy))
 
 

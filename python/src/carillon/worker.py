@@ -107,7 +107,8 @@ class Worker:
             max_stuck=math.inf if max_stuck == -1 else slots if max_stuck is None else _count("max_stuck", max_stuck, 1, slots),
             pool=None if processes is None else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, capture_logs),
         )
-        self._carillon_run = _Run(self, app, config, capture_logs, AttemptOptions(upgrade_seconds, seconds("linger", linger)))
+        options = AttemptOptions(upgrade_seconds, seconds("linger", linger), in_own_process=processes is not None)
+        self._carillon_run = _Run(self, app, config, capture_logs, options)
 
     def run(self) -> None:
         """Works until stop is called or, in the main thread, until SIGTERM, SIGINT or SIGHUP. A second signal ends the grace period.

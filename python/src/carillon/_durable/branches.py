@@ -111,7 +111,7 @@ class Branches:
         # Task.exception would keep asyncio from logging an error that nobody retrieves.
         if isinstance(error := getattr(task, "_exception", None), Exception):
             self.escaped.append(error)
-        elif error and task in self._receivers:  # The attempt's ending is not this branch's error.
+        elif error:  # The attempt's ending is not this branch's error.
             task.exception()
         self._forget(task)
 
@@ -202,7 +202,7 @@ class Branches:
         return self._waits[task]
 
     def unwind(self) -> None:
-        """Cancels the branches that wait for others, before a suspension ends those. They would take that for a result, or hang."""
+        """Cancels the branches that wait for others, before the attempt's end reaches those. They would take it for a result, or hang."""
         idle, awaited = self._free - self._working(), self._reachable(self._roots())
         self._cancelled = {task for task in idle if task in awaited or self._wait(task).primitive}
         for task in self._cancelled:

@@ -44,6 +44,8 @@ class Journal:
         self.functions: dict[Abandonable, asyncio.AbstractEventLoop] = {}
         """The async functions that are running."""
         self.is_used = self.is_closed = False
+        self.has_failed = False
+        """Whether the task has ended with an exception, once it is closed."""
         self.has_recorded = False
         """Whether this attempt has added to the journal."""
         self.is_repeating = "receivedOrder" in lease
@@ -121,6 +123,11 @@ class Journal:
         self._function_errors, self._override, self.last_error = {}, None, None
         for branches in self.loops.copy().values():
             branches.escaped.clear()
+
+    def unwind(self) -> None:
+        for branches in self.loops.copy().values():
+            with contextlib.suppress(RuntimeError):  # The task has closed a loop of its own.
+                branches.loop.call_soon_threadsafe(branches.unwind)
 
     def stop_functions(self, stop: Callable[[Abandonable], None]) -> None:
         for function, loop in self.functions.copy().items():

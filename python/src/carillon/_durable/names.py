@@ -8,6 +8,8 @@ from .requests import Request
 
 class Names:
     def __init__(self, entries: Entries) -> None:
+        self.called: set[str] = set()
+        """The steps whose functions this attempt has called."""
         self._entries = entries
         self._taken: set[str] = set()
         self._history: list[str] = []
@@ -39,7 +41,9 @@ class Names:
         return [name for name in self._entries.by_name if name not in used]
 
     def is_last_word(self, name: str) -> bool:
-        """Reports whether no attempt has made a call after receiving a step's outcome. Such a call may have compensated for it."""
-        if self._received.get(name) != len(self._history):
+        """Reports whether no attempt has done a further step after receiving a step's outcome. That may have compensated for it."""
+        if name not in self._received:
+            return False
+        if any(later in self.called or later in self._entries.by_name for later in self._history[self._received[name] :]):
             return False
         return all(self._entries.by_name[other]["position"] < self._entries.by_name[name]["finishOrder"] for other in self.skipped())

@@ -7,7 +7,6 @@ branches that the first run took. New work begins only when no outcome is left t
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import logging
 import math
@@ -62,7 +61,6 @@ class Scheduler:
         self._is_cancelled = self._owes_cancellation = False
         self._suspended_threads: set[int | None] = set()
         self._awaits: dict[str, None] = {}
-        self._drops_new_work = False
         self._withdrawals = 0
 
     def submit(self, request: Request) -> None:
@@ -91,10 +89,9 @@ class Scheduler:
         self._linger.give_up()
         self.wake()
 
-    async def close(self, *, has_failed: bool) -> None:
+    async def close(self) -> None:
         """Waits until the functions that the task has left running are recorded."""
-        self._drops_new_work = has_failed
-        if self._forces_replay and not has_failed and not self.journal.snoozed:
+        if self._forces_replay and not self.journal.has_failed and not self.journal.snoozed:
             if not self.journal.is_used:
                 await self._load()
             self._check_determinism()
@@ -190,11 +187,13 @@ class Scheduler:
         if journal.failure or journal.interrupted.is_set() or journal.is_closed:
             for request in self._in_state(State.NEW, State.RECORDED):
                 is_effect = request.state is State.NEW and request.kind in ("run", "child")
-                may_begin = is_effect and not self._drops_new_work and not journal.interrupted.is_set()
+                may_begin = is_effect and not journal.has_failed and not journal.interrupted.is_set()
                 if journal.failure or not (may_begin or self._order_of(request) < math.inf):
                     dismissed.append(request)
         if dismissed and not journal.failure and not journal.is_closed:
             journal.note_failure(Failure.INTERRUPTED, "the attempt was interrupted")
+        if dismissed and journal.failure and not journal.interrupted.is_set() and not self._in_state(State.RUNNING):
+            journal.unwind()
         for request in dismissed:
             self._end(request, Interrupted(journal.error or "the task has returned"))
         return bool(dismissed)
@@ -311,6 +310,7 @@ class Scheduler:
             self.journal.note_failure(Failure.PERMANENT, f"the durable step {request.name!r} {problem}")
         elif self._session.has_lease():
             request.state = State.RUNNING
+            self.names.called.add(request.name)
             request.reply(Permit(self._entries.by_name.get(request.name, {}).get("failures", 0) + 1))
         else:
             return False
@@ -378,9 +378,7 @@ class Scheduler:
         awaits = sorted(self._awaits, key=lambda name: kind_of(self._entries.by_name[name]) == "child")[:_MAX_AWAITS]
         self.journal.suspend({"awaits": awaits, "awaitsAll": needs_all, "receivedOrder": self._received_order})
         self._suspended_threads = {None, self.journal.threads.root, *self.journal.threads.known}
-        for branches in self.journal.loops.copy().values():
-            with contextlib.suppress(RuntimeError):  # The task has closed a loop of its own.
-                branches.loop.call_soon_threadsafe(branches.unwind)
+        self.journal.unwind()
         for request in requests:
             self._end(request, Suspended())
 

@@ -105,19 +105,21 @@ class ServerStore(Store):
 
     has_server = True
 
-    def __init__(self, batcher: Batcher, lease: Message, interrupted: threading.Event, report_lost: Callable[[], None]) -> None:
+    def __init__(
+        self, batcher: Batcher, lease: Message, heartbeat: Message, interrupted: threading.Event, report_lost: Callable[[], None]
+    ) -> None:
         self._batcher = batcher
         self._id, self._token = lease["executionId"], lease["leaseToken"]
         self._level, self._has_journal = lease.get("level", 0), lease.get("hasJournal")
         self._length = parse_duration(lease.get("leaseLength", "1s"))
-        self._heartbeat = lease["heartbeat"]
+        self._heartbeat = heartbeat
         self.lease_end = -math.inf if lease["wasRepeated"] else lease["received"] + self._length
         self._interrupted = interrupted
         self._report_lost = report_lost
 
     async def load(self) -> tuple[list[Message], Message]:
         if self._level < _LEVEL:
-            raise OldServer("durable steps need a server of version 0.5.0 or later; upgrade all of its nodes, and finalize the upgrade")
+            raise OldServer("durable steps need a server of version 0.5.0 or later; upgrade all of its nodes")
         entries, status, token = list[Message](), dict[str, Any](), ""
         while self._has_journal:
             page = await self._read("LoadJournal", {"pageToken": token or None, "understandsFailures": True})

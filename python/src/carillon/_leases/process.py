@@ -189,9 +189,8 @@ class _Manager:
         self._running[lease.number] = lease
         self._heartbeats.leases.add(lease)
         # Durable steps check the lease themselves. time.monotonic is the same in all processes.
-        item = {**lease.reference, "workerEnforcesTimeout": True} if self._config.pool and lease.timeout < math.inf else lease.reference
-        heartbeat = {"worker": self._config.claim["worker"], "items": [item]}
-        self._runner.start(lease, granted | {"received": lease.renewed, "wasRepeated": was_repeated, "heartbeat": heartbeat})
+        granted["received"], granted["wasRepeated"] = lease.renewed, was_repeated
+        self._runner.start(lease, granted)
         self._free_slots()
 
     def _free_slots(self) -> None:

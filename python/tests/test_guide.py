@@ -27,7 +27,7 @@ def test_the_examples_run(python, tmp_path):
     assert output_of("billing.py") == "charged 2 accounts\nlist_accounts succeeded\ncharge succeeded\nreport succeeded\n"
     worker.terminate()
     worker = python("-m", "carillon", "worker", "orders:app")
-    assert output_of("orders.py") == "label for 42\n"
+    assert output_of("orders.py") == "label for 42\nrefund of 42\nunsold\n"
     worker.terminate()
     assert output_of("serve.py") == "ada@example.com\n"
     assert "1 passed" in output_of("-m", "pytest", "-p", "carillon.testing", "test_tasks.py")

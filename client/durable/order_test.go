@@ -112,6 +112,32 @@ func TestALosingFunctionIsCancelledAndNotCalledByAReplay(t *testing.T) {
 	f.expectEvents("slow", "1 <nil>", "1 <nil>")
 }
 
+func TestARaceKeepsItsPlaceInTheOrderIfALoserIsSlowToReturn(t *testing.T) {
+	f := start(t)
+	f.work(func(ctx context.Context) error {
+		begun, lost, passed := make(chan struct{}), make(chan struct{}), make(chan struct{})
+		slow := func(ctx context.Context) error {
+			return errorOf(durable.Run(ctx, "slow", func(ctx context.Context) (struct{}, error) {
+				close(begun)
+				<-ctx.Done()
+				close(lost)
+				return <-passed, ctx.Err()
+			}))
+		}
+		_ = durable.Parallel(ctx, func(ctx context.Context) error {
+			defer f.note("race")
+			return errorOf(durable.Race(ctx, "race", slow, func(ctx context.Context) error { return offer(ctx, "fast", begun) }))
+		}, func(ctx context.Context) error {
+			defer close(passed)
+			defer f.note("other")
+			return offer(ctx, "other", lost)
+		})
+		return durable.Sleep(ctx, "nap", time.Hour)
+	})
+	f.Advance(day)
+	f.expectEvents("other", "race", "other", "race")
+}
+
 func TestARaceKeepsAWinnerThatMadeNoDurableCall(t *testing.T) {
 	f := start(t)
 	var attempts atomic.Int32

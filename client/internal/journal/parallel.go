@@ -13,10 +13,9 @@ var errGoexit = errors.New("a parallel branch called runtime.Goexit")
 
 // fork is a branch with its function, and after runForks with how that ended.
 type fork struct {
-	ctx       context.Context
-	branch    *Branch
-	goroutine *goroutine
-	run       func(context.Context) error
+	ctx    context.Context
+	branch *Branch
+	run    func(context.Context) error
 	// onEnd, if set, is called on the branch's goroutine when run has returned or panicked.
 	onEnd         func()
 	err, panicked error
@@ -64,20 +63,20 @@ func (c *Call) runForks(forks []*fork) {
 	left := len(forks)
 	for i, f := range forks {
 		ctx := context.WithValue(f.ctx, branchKey{attempt: a}, f.branch)
-		f.goroutine = &goroutine{isOwn: true, branch: f.branch}
-		start := &Call{attempt: a, goroutine: f.goroutine, resumed: make(chan error, 1)}
+		g := &goroutine{isOwn: true, branch: f.branch}
+		start := &Call{attempt: a, goroutine: g, resumed: make(chan error, 1)}
 		a.decide(start, nil)
 		goroutines.Go(func() {
 			id := goroutineID()
 			<-start.resumed
 			a.mu.Lock()
-			a.goroutines.byID[id] = f.goroutine
+			a.goroutines.byID[id] = g
 			a.mu.Unlock()
 			defer func() {
 				a.mu.Lock()
 				defer a.mu.Unlock()
 				delete(a.goroutines.byID, id)
-				a.goroutines.deactivate(f.goroutine)
+				a.goroutines.deactivate(g)
 				left--
 				if left == 0 {
 					a.goroutines.activate(c.goroutine)

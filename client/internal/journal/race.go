@@ -18,9 +18,8 @@ type race struct {
 	call    *Call
 	forks   []*fork
 	cancels []context.CancelCauseFunc
-	// winner is -1 until it is loaded or decided, and err is the error of recording it.
+	// winner is -1 until it is loaded or decided.
 	winner int
-	err    error
 }
 
 // Race is durable.Race. It returns -1 if there is no winner.
@@ -57,40 +56,21 @@ func (r *race) onEnd(i int) {
 	c, f := r.call, r.forks[i]
 	a := c.attempt
 	a.mu.Lock()
-	// The winner's goroutine records it, so that the race takes its place in the order even if the others are slow to return.
-	record := &Call{
-		attempt: a, ctx: c.ctx, goroutine: f.goroutine, branch: c.branch,
-		name: c.name, kind: c.kind, own: c.own, needs: c.needs, resumed: make(chan error, 1),
-	}
 	isInterrupted := f.err != nil && c.ctx.Err() != nil
 	isStopped := a.halt() != nil || f.panicked != nil || isInterrupted || f.branch.hasLost()
 	wins := (r.winner < 0 || r.winner == i) && !isStopped && !f.branch.isSuspended
 	if wins {
 		r.winner = i
-		a.beginTask()
 	}
 	if wins || f.panicked != nil {
 		r.stopOthers(i)
 	}
 	mustCancel := isStopped && !f.branch.isLoser || r.winner == i
-	isNew := c.own.entry == nil && !record.isParked()
 	a.mu.Unlock()
-
 	for other, cancel := range r.cancels {
 		if mustCancel && other != i {
 			cancel(errLostRace)
 		}
-	}
-	if !wins {
-		return
-	}
-	defer record.End()
-	if isNew {
-		run := &carillonv1.JournalRun{Result: strconv.AppendInt(nil, int64(i), 10)}
-		r.err = record.write(&carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Run{Run: run}})
-	}
-	if r.err == nil {
-		_, r.err = record.outcome()
 	}
 }
 
@@ -117,13 +97,33 @@ func (r *race) result() (winner int, err error) {
 	if err != nil && !isRecorded(err) {
 		c.NoteError(err)
 	}
-	if halted := cmp.Or(r.err, c.lockAndHalted()); halted != nil {
+	if halted := c.lockAndHalted(); halted != nil {
 		return -1, halted
 	}
 	if r.winner < 0 {
 		return -1, cmp.Or(err, context.Cause(c.ctx))
 	}
+	if err := r.record(); err != nil {
+		return -1, err
+	}
 	return r.winner, err
+}
+
+// record stores the winner after the losers have returned. Only then does the entry's order say when the race itself returned, because
+// a cancelled function takes an unrecorded time to end.
+func (r *race) record() error {
+	c := r.call
+	c.attempt.mu.Lock()
+	isNew := c.own.entry == nil && !c.isParked()
+	c.attempt.mu.Unlock()
+	if isNew {
+		run := &carillonv1.JournalRun{Result: strconv.AppendInt(nil, int64(r.winner), 10)}
+		if err := c.write(&carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Run{Run: run}}); err != nil {
+			return err
+		}
+	}
+	_, err := c.outcome()
+	return err
 }
 
 // hasLost reports whether the branch, or one that contains it, has lost a race.

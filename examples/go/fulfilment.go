@@ -25,13 +25,16 @@ var (
 	ship   = client.Kind[parcel, int]{Name: "ship"}
 )
 
+// booking outlasts a restart of the database.
+var booking = durable.Policy{MaxAttempts: 15, Timeout: time.Minute}
+
 // fulfilment takes an order from its payment to its settlement, with durable steps.
 type fulfilment struct{ db *sql.DB }
 
 // fulfil runs from the top after every wait or crash, and skips the steps that it has recorded. It returns the last ledger entry.
 func (f fulfilment) fulfil(ctx context.Context, e *client.Execution, p purchase) (int, error) {
 	step := func(action string) (int, error) {
-		return durable.Run(ctx, action, func(ctx context.Context) (int, error) { return f.book(ctx, e, p.Order, action) })
+		return durable.RunWith(ctx, action, booking, func(ctx context.Context) (int, error) { return f.book(ctx, e, p.Order, action) })
 	}
 	if _, err := step("charge"); err != nil {
 		return 0, err

@@ -1,0 +1,128 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/durable"
+	"github.com/carillon-scheduler/carillon/fsm"
+)
+
+// work runs a worker of the current Go SDK on a queue until each of the jobs has ended an attempt other than by a suspension.
+// It returns the result or the error of those attempts.
+func work(s *server, queue string, handler client.Handler, jobs ...string) map[string]string {
+	c, err := client.New(s.url, client.WithToken(s.token), client.WithWarningHandler(func(client.Warning) {}))
+	if err != nil {
+		s.fail("%w", err)
+		return nil
+	}
+	defer c.Close()
+	var ended sync.Map
+	observe := func(next client.Handler) client.Handler {
+		return func(ctx context.Context, e *client.Execution) ([]byte, error) {
+			result, err := next(ctx, e)
+			if err == nil {
+				ended.Store(e.JobID, string(result))
+			} else if !errors.Is(err, durable.ErrSuspended) {
+				ended.Store(e.JobID, err.Error())
+			}
+			return result, err
+		}
+	}
+	config := client.WorkerConfig{Queues: []string{queue}, Middleware: []client.Middleware{observe}, Logger: slog.New(slog.DiscardHandler)}
+	ctx, stop := context.WithCancel(s.ctx)
+	var running errgroup.Group
+	running.Go(func() error { return client.NewWorker(c, config, handler).Run(ctx) })
+	outcomes := map[string]string{}
+	for _, job := range jobs {
+		s.await("job "+job+" has run", func() bool {
+			outcome, ok := ended.Load(job)
+			outcomes[job], _ = outcome.(string)
+			return ok
+		})
+	}
+	stop()
+	if err := running.Wait(); err != nil {
+		s.fail("%w", err)
+	}
+	return outcomes
+}
+
+// resumeFixtureJob is a handler that could have written the journals of populateJournals and populateChildren.
+func resumeFixtureJob(ctx context.Context, e *client.Execution) (result []byte, err error) {
+	result, _ = durable.Run(ctx, "charge", func(context.Context) ([]byte, error) { return []byte("new charge"), nil })
+	switch e.JobID {
+	case "parent":
+		for _, name := range []string{"pack", "ship", "invoice"} {
+			child, _ := durable.StartJob[[]byte](ctx, name, client.Job{Queue: "unused"})
+			text, _ := child.Result(ctx)
+			result = fmt.Appendf(result, ", %s", text)
+		}
+		return result, nil
+	case "sleeper":
+		_ = durable.Sleep(ctx, "settle", time.Hour)
+	}
+	signal, payload, err := durable.WaitAny[[]byte](ctx, "approval", 0, "approved")
+	return fmt.Appendf(result, ", %s=%s", signal, payload), err
+}
+
+func TestTheCurrentSDKResumesTheJournalsOfARelease(t *testing.T) {
+	withCurrentBinary(t, 4, func(t *testing.T, f *fixture) {
+		for levelFlag, level := range map[string]int{keepLevel: f.Level, raiseLevel: fsm.MaxLevel} {
+			must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
+				awaitLevel(s, level)
+				complete(s, openLease(f, "durable"), `"succeeded": {}`)
+				complete(s, openLease(f, "children"), `"succeeded": {"resultText": "shipped"}`)
+				s.call("JournalService.SignalJob", signalFormat, "waiter", "yes")
+				advance(s, wakeTime)
+				complete(s, claimOne(s, "children"), `"succeeded": {"resultText": "invoiced"}`)
+				tick(s)
+				got := work(s, "durable", resumeFixtureJob, "sleeper", "waiter", "timed-waiter", "signalled-early", "parent")
+				for job, want := range map[string]string{
+					"sleeper":         "sleeper, approved=for sleeper",
+					"waiter":          "waiter, approved=yes",
+					"timed-waiter":    "timed-waiter, =",
+					"signalled-early": "new charge, approved=for signalled-early",
+					"parent":          "parent, packed, shipped, invoiced",
+				} {
+					expectEqual(s, fmt.Sprintf("at level %d, the result of %s", level, job), got[job], want)
+				}
+			}, levelFlag))
+		}
+	})
+}
+
+func TestTheCurrentSDKRunsNoStepThatTheLevelCannotRecord(t *testing.T) {
+	withCurrentBinary(t, 3, func(t *testing.T, f *fixture) {
+		if f.Level == fsm.MaxLevel {
+			t.Skip("the release has all features")
+		}
+		must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
+			createJob(s, "too-early", "new", `"retry": {"maxAttempts": 1}`)
+			tick(s)
+			got := work(s, "new", func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+				charge := func(context.Context) ([]byte, error) {
+					t.Error("the function was called")
+					return nil, nil
+				}
+				if f.Level < fsm.JournalLevel {
+					return durable.Run(ctx, "charge", charge)
+				}
+				return durable.RunWith(ctx, "charge", durable.Policy{}, charge)
+			}, "too-early")
+			if !strings.Contains(got["too-early"], "upgrade the server to 0.5.0") {
+				s.fail("the attempt ended with %q", got["too-early"])
+			}
+		}, keepLevel))
+	})
+}

@@ -1,0 +1,198 @@
+//go:build upgrade
+
+package integration
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/durable"
+	"github.com/carillon-scheduler/carillon/fsm"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// The same worker program is built with the released Go SDK and with the current one. Orders pass from one to the other and back,
+// before and after the server's upgrade, and each of their steps must run once.
+func TestRollingUpgradeFromTheReleaseMixesBothSDKs(t *testing.T) {
+	f := newFleet(t, 3, "--shards", "2", "--raise-level-after", "2s")
+	source := filepath.Dir(f.startRelease())
+	o := &mixedOrders{suspendedJobs: &suspendedJobs{fleet: f, client: f.failoverClient()}}
+	released, current := o.build(source), o.build("..")
+
+	o.with(func() { o.begin("parallel", "a", "b") }, released)
+	o.with(func() {
+		o.begin("sequential", "c", "d")
+		o.approve("c")
+		o.deliver("c")
+		o.create("refused", "parallel")
+		o.awaitExecution("refused", "waits for the upgrade", func(e *carillonv1.Execution) bool {
+			return strings.Contains(e.GetError(), "upgrade the server to 0.5.0")
+		})
+	}, current)
+	o.expectSteps("refused", "charge")
+
+	for _, s := range f.nodes {
+		f.upgradeNode(s, func() {})
+	}
+	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
+	o.with(func() {
+		o.approve("a", "d", "refused")
+		o.deliver("d", "refused")
+		o.begin("parallel", "e")
+	}, current)
+	o.with(func() {
+		o.approve("b", "e")
+		o.deliver("a", "e")
+	}, released)
+	shared := strings.Fields("f g h i j k l m")
+	o.with(func() {
+		o.begin("parallel", shared...)
+		o.approve(shared...)
+		o.deliver(append(shared, "b")...)
+	}, released, current)
+	for _, id := range append(shared, "a", "b", "c", "d", "e", "refused") {
+		o.expectSteps(id, "charge", "close", "invoice", "remind", "ship")
+	}
+	o.expectFailureIsHiddenFrom(released)
+	f.verify()
+}
+
+// mixedOrders runs the orders of testdata/durable_worker.
+type mixedOrders struct {
+	*suspendedJobs
+	// output is that of all the workers that have stopped.
+	output bytes.Buffer
+}
+
+// build builds the worker with the SDK in a source tree, and returns its path.
+func (o *mixedOrders) build(source string) string {
+	program, err := filepath.Abs("testdata/durable_worker/main.go")
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	worker := filepath.Join(o.t.TempDir(), "worker")
+	cmd := exec.Command("go", "build", "-buildvcs=false", "-o", worker, program)
+	cmd.Dir = source
+	if out, err := cmd.CombinedOutput(); err != nil {
+		o.t.Fatalf("build the worker in %s: %v\n%s", source, err, out)
+	}
+	return worker
+}
+
+// with runs the workers for the duration of work.
+func (o *mixedOrders) with(work func(), workers ...string) {
+	for i, worker := range workers {
+		var output bytes.Buffer
+		cmd := exec.Command(worker, o.nodes[i].addr, durableQueue)
+		cmd.Stdout, cmd.Stderr = &output, o.t.Output()
+		if err := cmd.Start(); err != nil {
+			o.t.Fatal(err)
+		}
+		defer func() {
+			_ = cmd.Process.Signal(syscall.SIGTERM) // Wait reports a worker that has ended already.
+			if err := cmd.Wait(); err != nil {
+				o.t.Errorf("a worker ended with %v", err)
+			}
+			o.output.Write(output.Bytes())
+		}()
+	}
+	work()
+}
+
+// begin creates orders, and waits until they can only wait for their approval.
+func (o *mixedOrders) begin(payload string, ids ...string) {
+	for _, id := range ids {
+		o.create(id, payload)
+	}
+	o.awaitEntries(ids, "remind", "invoice", "approved")
+}
+
+func (o *mixedOrders) approve(ids ...string) {
+	o.signalAll(ids, "approved")
+	o.awaitEntries(ids, "delivered")
+}
+
+func (o *mixedOrders) deliver(ids ...string) {
+	o.signalAll(ids, "delivered")
+	for _, id := range ids {
+		o.expectResult(id, "")
+	}
+}
+
+func (o *mixedOrders) signalAll(ids []string, name string) {
+	for _, id := range ids {
+		if _, err := o.client.SignalJob(o.t.Context(), &carillonv1.SignalJobRequest{Id: id, Name: name}); err != nil {
+			o.t.Fatalf("signal %s: %v", id, err)
+		}
+	}
+}
+
+// awaitEntries waits until the orders are suspended with the named entries in their journals.
+func (o *mixedOrders) awaitEntries(ids []string, names ...string) {
+	for _, id := range ids {
+		o.awaitExecution(id, fmt.Sprint("has recorded ", names), func(e *carillonv1.Execution) bool {
+			missing := slices.Clone(names)
+			for entry := range o.client.GetJournal(o.t.Context(), &carillonv1.GetJournalRequest{Id: e.GetId()}) { // repeated after an error
+				missing = slices.DeleteFunc(missing, func(name string) bool { return name == entry.GetName() })
+			}
+			return len(missing) == 0 && e.GetSuspension() != nil
+		})
+	}
+}
+
+// expectSteps checks which functions have been called for an order, in alphabetical order.
+func (o *mixedOrders) expectSteps(id string, want ...string) {
+	o.t.Helper()
+	var got []string
+	for line := range strings.Lines(o.output.String()) {
+		if step, ok := strings.CutPrefix(strings.TrimSpace(line), id+" "); ok {
+			got = append(got, step)
+		}
+	}
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
+		o.t.Errorf("order %s ran the steps %q, want %q", id, got, want)
+	}
+}
+
+// expectFailureIsHiddenFrom checks that a released worker, which would take a failed step for a success, leaves the order to another.
+func (o *mixedOrders) expectFailureIsHiddenFrom(released string) {
+	const id = "declined"
+	worker := client.NewWorker(o.client, client.WorkerConfig{Queues: []string{durableQueue}},
+		func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+			_, declined := durable.RunWith(ctx, "charge", durable.Policy{MaxAttempts: 1}, func(context.Context) (int, error) { return 0, io.EOF })
+			_, _, err := durable.Wait[bool](ctx, "approved", 0)
+			return fmt.Append(nil, declined), err
+		})
+	withCurrent := func(work func()) {
+		ctx, stop := context.WithCancel(o.t.Context())
+		var running errgroup.Group
+		running.Go(func() error { return worker.Run(ctx) })
+		defer func() {
+			stop()
+			if err := running.Wait(); err != nil {
+				o.t.Error(err)
+			}
+		}()
+		work()
+	}
+	o.create(id, "sequential")
+	withCurrent(func() { o.awaitEntries([]string{id}, "approved") })
+	o.with(func() {
+		o.signalAll([]string{id}, "approved")
+		o.awaitExecution(id, "has been refused to the released worker", func(e *carillonv1.Execution) bool { return e.GetError() != "" })
+	}, released)
+	withCurrent(func() { o.expectResult(id, `step "charge" failed in attempt 1: EOF`) })
+	o.expectSteps(id)
+}

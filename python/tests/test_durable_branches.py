@@ -71,6 +71,41 @@ def test_a_replay_picks_the_same_thread(app, carillon_server):
     assert job.state() == "succeeded" and bought == ["fast"]
 
 
+def test_a_child_that_has_ended_unnoticed_beats_a_later_step(make_app, proxy, work):
+    app, is_running = make_app(proxy.address), threading.Event()
+
+    def drop_long_polls(call):
+        return None if call.method == "AwaitJournal" and float(call.body["wait"][:-1]) and proxy.closed.wait(HANG) else call.forward()
+
+    @app.task
+    def child():
+        return is_running.wait(HANG) and "child"
+
+    @app.task
+    async def race():
+        async def outlast(id):
+            is_running.set()
+            return await app.client.handle(id).result_async() and "step"
+
+        started = await current().start_async("child", child.job())
+        return await first_of(current().run_async("step", outlast, started.job_id), started.result_async())
+
+    proxy.intercept = drop_long_polls
+    work(app)
+    assert race.enqueue().result(HANG) == ["child"]
+
+
+def test_the_earliest_of_more_sleeps_than_a_suspension_can_name_resumes_the_task(app, carillon_server):
+    @app.task
+    async def naps():
+        return await first_of(*(current().sleep_async(str(n), DAY - n * 60) for n in range(1001)))
+
+    carillon_server.work(app)
+    job = naps.enqueue()
+    carillon_server.advance(DAY - 1000 * 60 + 1)
+    assert job.result(0) == [None]
+
+
 @pytest.mark.parametrize(("signal_time", "winner"), [(DAY - 1, "yes"), (DAY + 1, None)])
 def test_the_earlier_of_a_signal_and_a_timer_wins_however_late_the_replay(app, carillon_server, signal_time, winner):
     @app.task

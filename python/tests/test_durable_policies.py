@@ -150,7 +150,7 @@ def test_the_limits_of_a_policy(app, work):
     invalid = {
         "max_attempts": (0, 1_000_001),
         "initial_backoff": (-1, 7 * DAY + 1),
-        "max_backoff": [7 * DAY + 1],
+        "max_backoff": (0.999, 7 * DAY + 1),
         "timeout": (0, 30 * DAY + 1),
     }
 

@@ -26,6 +26,8 @@ class Policy:
         self.message: Message = {"maxAttempts": max_attempts, "initialBackoff": _backoff("initial_backoff", initial_backoff)}
         if max_backoff is not None:
             self.message["maxBackoff"] = _backoff("max_backoff", max_backoff)
+            if seconds("max_backoff", max_backoff) < seconds("initial_backoff", initial_backoff):
+                raise ValueError(f"max_backoff must be at least initial_backoff ({initial_backoff}), but is {max_backoff}")
         self.timeout = None if timeout is None else seconds("timeout", timeout)
         if self.timeout is not None:
             if not 0.001 <= self.timeout <= 30 * _DAY:

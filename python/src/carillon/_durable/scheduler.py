@@ -375,12 +375,17 @@ class Scheduler:
         requests = list(self._requests)
         needs_all = not self._awaits and len(requests) == 1 and requests[0].kind == "results"
         self._awaits.update(dict.fromkeys(names))
-        awaits = sorted(self._awaits, key=lambda name: kind_of(self._entries.by_name[name]) == "child")[:_MAX_AWAITS]
+        awaits = list(self._awaits)
+        if len(awaits) > _MAX_AWAITS:  # Those that are left out are noticed at the next resumption.
+            awaits = sorted(awaits, key=self._urgency)[:_MAX_AWAITS]
         self.journal.suspend({"awaits": awaits, "awaitsAll": needs_all, "receivedOrder": self._received_order})
         self._suspended_threads = {None, self.journal.threads.root, *self.journal.threads.known}
         self.journal.unwind()
         for request in requests:
             self._end(request, Suspended())
+
+    def _urgency(self, name: str) -> tuple[bool, float]:
+        return kind_of(self._entries.by_name[name]) == "child", self._earliest_end(name)
 
     def _warn_of_work(self, action: str, activity: Activity) -> None:
         places = ", ".join(sorted({*activity.work, *activity.background}))

@@ -306,7 +306,9 @@ func TestALeasedChildCleansUpWhenItsParentHasEnded(t *testing.T) {
 }
 
 func TestTheNextOccurrenceWaitsForTheCleanupOfTheOneItReplaces(t *testing.T) {
-	r, e := chargedOrder(t, func(c *storagev1.CreateJob) { c.Schedule, c.Overlap = everyMinute(), storagev1.Overlap_OVERLAP_CANCEL_RUNNING })
+	r, e := chargedOrder(t, func(c *storagev1.CreateJob) {
+		c.Schedule, c.Overlap = everyMinute(), storagev1.Overlap_OVERLAP_CANCEL_RUNNING
+	})
 	r.suspendOn(e, durableWait("approved", 0))
 	r.now += bound.MinuteMS
 	r.suspendOn(r.leaseCleanup(), durableWait("refunded", 0))

@@ -61,3 +61,6 @@ func ReadAwaitedEntries(r Reader, e *storagev1.Execution, names []string, nowMS 
 func JournalWatchIDs(id Identity) []uint64 {
 	return []uint64{keys.JournalWatchID(keys.JournalOf(id, true)), keys.JournalWatchID(keys.JournalOf(id, false))}
 }
+
+// KeyScope returns what the idempotency keys of e's durable steps derive from instead of its id, or "".
+func KeyScope(e *storagev1.Execution) string { return rows.KeyScope(e) }

@@ -146,7 +146,7 @@ func newMachine(tx *txn.Tx) *Machine {
 		Tx: tx, Journals: journal, Settings: m.settings, Status: m.status, Executions: m.executions, Attempts: m.attempts, Creator: m.creator,
 	}
 	m.signals = &durable.Signals{Tx: tx, Journals: journal, Status: m.status, Starter: m.starter}
-	m.relatives = &durable.Relatives{Tx: tx, Journals: journal, Executions: m.executions, Starter: m.starter}
+	m.relatives = &durable.Relatives{Tx: tx, Journals: journal, Executions: m.executions, Starter: m.starter, Signals: m.signals}
 	m.triggers = &jobs.Triggers{Tx: tx, Settings: m.settings, Records: records, Status: m.status, Starter: m.starter}
 	m.remover = &jobs.Remover{
 		Tx: tx, Expiry: m.expiry, Records: records, Payloads: payloads, Status: m.status, Events: m.events,

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -65,23 +64,6 @@ func TestAnUndeletedWorkflowKeepsTheJournalsOfItsSteps(t *testing.T) {
 	}
 }
 
-func TestUndeleteNeverRestoresPartOfAJournal(t *testing.T) {
-	for name, want := range map[string]string{"jobs": "RESTORED", "tenant": "REFUSED"} {
-		p := newPurchase(t, nil)
-		for i := range 5 {
-			p.runStep(fmt.Sprint(i), bound.MaxResultBytes)
-		}
-		parts := p.awaitApproval().backUp()
-		mistakes[name](p.orderingShard)
-		if p.undelete(want, parts...); want == "REFUSED" {
-			p.expectRows(KindExtended, 0)
-			continue
-		}
-		p.now += bound.DayMS
-		p.expectReplay("charge 0 1 2 3 4 approval:PENDING")
-	}
-}
-
 func TestUndeleteWaitsUntilAnExpiredJournalIsRemoved(t *testing.T) {
 	p := newPurchase(t, nil).awaitApproval()
 	parts := p.backUp()
@@ -114,21 +96,5 @@ func TestUndeleteHoldsAParentAndItsUnfinishedChildInEitherOrder(t *testing.T) {
 			p.requeueByID(p.id)
 			p.expectReplay("charge ship:CANCELLED")
 		}
-	}
-}
-
-func TestARecurringJobReturnsWithoutAnExecutionWhoseJournalIsTooLarge(t *testing.T) {
-	r := newOrderingShard(t)
-	r.createJob("order", everyMinute(), nil)
-	lease := r.fireAfter(bound.MinuteMS, 1)[0]
-	p := purchase{r, ExecutionID(lease), lease}
-	for i := range 5 {
-		p.runStep(fmt.Sprint(i), bound.MaxResultBytes)
-	}
-	parts := p.awaitApproval().backUp()
-	p.wipeTenant()
-	item := p.must(undeleteCommand(parts...)).Items[0]
-	if _, _, found := Find(p.s, p.id); found || outcomeOf(item) != "RESTORED" || !strings.Contains(item.Undeleted.Reason, "too large") {
-		t.Errorf("got %v; the execution is back: %t", item.Undeleted, found)
 	}
 }

@@ -131,6 +131,13 @@ const KeptStartDeadlineLevel = 4
 // CleanupTimeoutLevel is the level from which a job can let its handler clean up after a cancellation.
 const CleanupTimeoutLevel = 5
 
+// RelativesLevel is the level from which a requeued child reports to its parent again, the children of a failed step are cancelled when it
+// cannot continue, a child can have a key scope, and a debounce passes on signals.
+const RelativesLevel = 5
+
+// JournalPagesLevel is the level from which an undelete can send a journal in several log entries.
+const JournalPagesLevel = 5
+
 // DueOrderLevel is the level from which the ready rows of a stream sort by due time, jitter included, instead of by nominal time.
 const DueOrderLevel = 5
 

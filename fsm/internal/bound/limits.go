@@ -187,6 +187,8 @@ const (
 	MaxParentTagBytes = 110
 	// MaxForgotten limits the journal entries that a requeue removes.
 	MaxForgotten = 100
+	// MaxRequeuedChildren limits the children that a running parent remembers as requeued.
+	MaxRequeuedChildren = 100
 	// The outcome of a function that was called while its journal had room may exceed the journal's limits by these margins.
 	JournalMarginEntries = 100
 	JournalMarginBytes   = 8 << 20

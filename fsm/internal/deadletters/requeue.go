@@ -13,6 +13,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// bytesPerEntry is what changing a journal entry adds to writtenBytes, so that a task's step changes at most MaxBatch.
+const bytesPerEntry = bound.MaxPayloadBytes / bound.MaxBatch
+
 // requeuer applies one requeue order to dead letters.
 type requeuer struct {
 	*Queue
@@ -66,6 +69,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	e.Blocks, e.Tracked = false, false
 	changed := q.change(e, j, d)
 	q.Executions.Journals.ForgetFailedStep(e)
+	q.writtenBytes += q.Executions.RejoinChildren(e) * bytesPerEntry
 	e.Restored = false
 	if e.FirstStartedMs == 0 && q.Tx.Meta.Level >= bound.KeptStartDeadlineLevel {
 		e.IgnoresStartDeadline = true // a restore made it a dead letter, and the operator wants it to run however late it is
@@ -84,6 +88,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	}
 	q.emitOrder(storagev1.EventType_EVENT_TYPE_REQUEUED, e, q.order).Changed = changed
 	notes := q.notesOn(e, j, d)
+	q.Starter.RejoinParent(e)
 	q.Starter.Admit(e, nil)
 	return result.Item{State: e.State, Notes: notes}
 }
@@ -128,7 +133,7 @@ func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job, d definition
 	}
 	if r.Forgotten = o.Forget; len(o.Forget) > 0 {
 		q.Executions.Journals.Forget(e, o.Forget)
-		q.writtenBytes += len(o.Forget) * (bound.MaxPayloadBytes / bound.MaxBatch) // so that a task's step removes at most MaxBatch
+		q.writtenBytes += len(o.Forget) * bytesPerEntry
 		note("forget")
 	}
 	if o.HasPayload {

@@ -4,6 +4,7 @@
 package durable
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -97,7 +98,7 @@ func (rc *Recorder) add(e *storagev1.Execution, j *journals.Journal, w *storagev
 		return result.Item{Refusal: result.Invalid("name", "%v", err)}
 	}
 	if w.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD {
-		if r := rc.startChild(e, j, entry, w.Child); r != nil {
+		if r := rc.startChild(e, j, entry, w); r != nil {
 			return result.Item{Refusal: r}
 		}
 	}
@@ -210,7 +211,9 @@ func (rc *Recorder) saveProgress(e *storagev1.Execution, j *journals.Journal) {
 }
 
 // startChild creates the job of a new entry, in its parent's slot.
-func (rc *Recorder) startChild(e *storagev1.Execution, j *journals.Journal, entry *storagev1.JournalEntry, c *storagev1.CreateJob) *result.Refusal {
+func (rc *Recorder) startChild(
+	e *storagev1.Execution, j *journals.Journal, entry *storagev1.JournalEntry, w *storagev1.JournalWrite,
+) *result.Refusal {
 	parent := &storagev1.Parent{ExecutionId: keys.ExecutionID(e), OneShot: e.OneShot, Name: entry.Name, Depth: e.Parent.GetDepth() + 1}
 	if rows.IsStep(e) {
 		parent.Depth = rc.Status.JobOf(e).GetParent().GetDepth() + 1
@@ -225,7 +228,12 @@ func (rc *Recorder) startChild(e *storagev1.Execution, j *journals.Journal, entr
 	}
 	suffix := idhash.Derive("child", parent.ExecutionId, entry.Name, strconv.Itoa(int(j.Generation)))
 	entry.ChildJobId = tag + suffix
-	c = c.CloneVT()
+	if w.WithKeyScope && rc.Tx.Meta.Level >= bound.RelativesLevel {
+		// Unlike the child's execution id, this is the same if the parent starts the child again after a restore or an undelete.
+		scope := cmp.Or(rows.KeyScope(e), parent.ExecutionId)
+		parent.KeyScope = idhash.Derive("child-key-scope", scope, entry.Name, strconv.Itoa(int(j.ChildGeneration)))
+	}
+	c := w.Child.CloneVT()
 	c.Tenant, c.JobId, c.Hash, c.KeyHash, c.AutoTag = e.Tenant, entry.ChildJobId, []byte(suffix[:8]), 0, false
 	return rc.Creator.CreateChild(c, parent)
 }

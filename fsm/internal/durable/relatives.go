@@ -11,16 +11,17 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Relatives resumes the parents and cancels the children of the executions that an entry has ended.
+// Relatives resumes the parents, cancels the children and signals the successors of the executions that an entry has ended.
 type Relatives struct {
 	Tx         *txn.Tx
 	Journals   *journals.Table
 	Executions *executions.Store
 	Starter    *executions.Starter
+	Signals    *Signals
 }
 
 // RunPending carries out the queued requests, and reports whether there were any, in which case there may be new ones. An execution
-// resumes at most one parent, so only cancellations need the entry's budget.
+// resumes at most one parent, so only the other requests need the entry's budget.
 func (rl *Relatives) RunPending() bool {
 	requests, ok := rl.Journals.TakeRequests()
 	for _, id := range requests.Resume {
@@ -29,6 +30,11 @@ func (rl *Relatives) RunPending() bool {
 	for _, key := range requests.Cancel {
 		if j := rl.Journals.At(key); j != nil && j.Cancelling {
 			rl.cancelChildren(j)
+		}
+	}
+	for _, key := range requests.PassOn {
+		if j := rl.Journals.At(key); j != nil && j.Successor != "" {
+			rl.Signals.passOn(j)
 		}
 	}
 	return ok
@@ -69,8 +75,9 @@ func (rl *Relatives) cancelChildren(j *journals.Journal) {
 		}
 		return true
 	})
-	if j.Save(); j.Cancelling {
-		rl.Journals.DeferCancel(j.Key)
+	j.Save()
+	if j.Cancelling {
+		rl.Journals.Defer(j.Key, 0)
 	}
 	// Leases have no index by identity, so a leased child is cancelled at its worker's next report; see journals.Table.IsOrphan.
 	for _, c := range children {

@@ -50,15 +50,21 @@ func (s *Signals) Send(c *storagev1.Signal, sender string) result.Result {
 		return result.Result{Refusal: r}
 	}
 	j.Add(signal)
-	j.Save()
 	s.Tx.Meta.SignalsTotal++
+	s.announce(key, e, j, c.Name)
+	return result.Result{Items: []result.Item{{State: e.State, CreatedMS: signal.CreatedMs}}}
+}
+
+// announce saves the journal of e, to which signals have been added, and resumes e if it waits for one of them.
+func (s *Signals) announce(key []byte, e *storagev1.Execution, j *journals.Journal, names ...string) {
+	j.Save()
 	if !e.HasJournal {
 		s.markJournal(key, e)
 	}
-	if e.Suspension.GetMoreSignals() || slices.Contains(e.Suspension.GetSignals(), c.Name) {
+	isAdded := func(name string) bool { return slices.Contains(names, name) }
+	if e.Suspension.GetMoreSignals() || slices.ContainsFunc(e.Suspension.GetSignals(), isAdded) {
 		s.Starter.Resume(key, e)
 	}
-	return result.Result{Items: []result.Item{{State: e.State, CreatedMS: signal.CreatedMs}}}
 }
 
 // locate returns an execution and its key, which is the job's for a one-shot job that was paused before it fired.

@@ -86,6 +86,7 @@ func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 	if !rows.IsStep(e) {
 		s.WriteEnded(e, s.HistoryBucket(e))
 		s.Sequences.Leave(e)
+		s.Journals.PassOnSignals(e)
 	} else if !s.Runs.PutStep(e) {
 		s.ExpireRecords(e, s.Tx.Stamp)
 	} else if state != storagev1.ExecutionState_EXECUTION_STATE_DEAD {

@@ -44,6 +44,7 @@ func (j *Journal) Add(entry *storagev1.JournalEntry) {
 	j.Bytes += rows.JournalBytes(entry)
 	j.LastPosition++
 	entry.Position, entry.CreatedMs = j.LastPosition, j.tx.Stamp
+	j.noteEffect(entry)
 	if rows.IsPendingChild(entry) {
 		j.PendingChildren++
 	}

@@ -34,12 +34,12 @@ func (t *Table) Discard(e *storagev1.Execution) {
 	}
 }
 
-// DeferCancel leaves the remaining children that a journal abandons to housekeeping. None of them can start meanwhile.
-func (t *Table) DeferCancel(key []byte) {
-	t.Expiry.Put(t.Tx.Stamp, keys.ExpireJournal, keys.JournalRef(key))
+// Defer leaves the rest of a journal's requests to housekeeping, after a delay. The children that it abandons cannot start meanwhile.
+func (t *Table) Defer(key []byte, delayMS int64) {
+	t.Expiry.Put(t.Tx.Stamp+delayMS, keys.ExpireJournal, keys.JournalRef(key))
 }
 
-// Sweep continues to cancel the children of the journal at key. If that is done and the journal expires at atMS, it removes a bounded
+// Sweep continues the deferred requests of the journal at key. If its children are cancelled and it expires at atMS, it removes a bounded
 // number of entries, and with the last of them the index.
 func (t *Table) Sweep(atMS int64, key []byte) {
 	j := t.At(key)
@@ -48,6 +48,9 @@ func (t *Table) Sweep(atMS int64, key []byte) {
 	}
 	if j.Cancelling {
 		t.requests.Cancel = append(t.requests.Cancel, key)
+	}
+	if j.Successor != "" && j.ExpiresMs > t.Tx.Stamp { // once entries are removed, it is unknown which signals were received
+		t.requests.PassOn = append(t.requests.PassOn, key)
 	}
 	switch {
 	case j.ExpiresMs != atMS:
@@ -96,18 +99,22 @@ func (t *Table) ForgetRefusal(e *storagev1.Execution, names []string) *result.Re
 
 // Forget removes entries from the journal of a dead letter, together with the signals that they received.
 func (t *Table) Forget(e *storagev1.Execution, names []string) {
-	j := t.Open(e)
+	j, hasChild := t.Open(e), false
 	for _, name := range names {
 		entry := j.Entry(name)
 		if entry == nil { // it was named twice
 			continue
 		}
 		j.remove(entry)
+		hasChild = hasChild || entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD
 		if signal := j.Signal(entry.ReceivedSignal); signal != nil {
 			j.remove(signal)
 		}
 	}
 	j.Generation++
+	if hasChild && t.Tx.Meta.Level >= bound.RelativesLevel {
+		j.ChildGeneration++
+	}
 	j.Save()
 	e.ReceivedOrder = nil // the replay may differ before it gets that far
 }

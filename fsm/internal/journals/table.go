@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
@@ -30,12 +31,14 @@ type Requests struct {
 	Resume []keys.Identity
 	// Cancel has the keys of the journals whose children must be cancelled.
 	Cancel [][]byte
+	// PassOn has the keys of the journals whose signals go to a successor.
+	PassOn [][]byte
 }
 
 // TakeRequests returns the requests since the previous call, and whether there are any.
 func (t *Table) TakeRequests() (r Requests, ok bool) {
 	r, t.requests = t.requests, Requests{}
-	return r, len(r.Resume)+len(r.Cancel) > 0
+	return r, len(r.Resume)+len(r.Cancel)+len(r.PassOn) > 0
 }
 
 // TakeResumes is TakeRequests for the parents alone.
@@ -94,7 +97,9 @@ func (t *Table) Revive(e *storagev1.Execution) {
 	}
 }
 
-func (j *Journal) revive() { j.Stopped, j.Cancelling, j.CancelFrom, j.ExpiresMs = false, false, "", 0 }
+func (j *Journal) revive() {
+	j.Stopped, j.Cancelling, j.CancelFrom, j.ExpiresMs, j.StagedFromMs = false, false, "", 0, 0
+}
 
 // IsLost reports whether Open has found no index for an execution that had one, because of damage or the deletion of its tenant.
 // Adding an entry would then make a partial journal look complete.
@@ -113,6 +118,17 @@ func (t *Table) stop(j *Journal) {
 		t.cancelChildren(j)
 	}
 	j.Stopped, j.Awaited, j.AwaitsAll = true, nil, false
+}
+
+// PassOnSignals has the signals of e, which has ended, copied to the job that replaces it, if there is one.
+func (t *Table) PassOnSignals(e *storagev1.Execution) {
+	if e.ReplacedBy == "" || t.Tx.Meta.Level < bound.RelativesLevel {
+		return
+	}
+	if j := t.Of(e); j != nil {
+		j.Successor, t.requests.PassOn = e.ReplacedBy, append(t.requests.PassOn, j.Key)
+		j.Save()
+	}
 }
 
 // IsOrphan reports whether e is a child that must be cancelled because its parent has ended or was cancelled.

@@ -72,6 +72,14 @@ func ParentJournal(p *storagev1.Parent) (id keys.Identity, index []byte) {
 	return id, keys.JournalOf(id, p.OneShot)
 }
 
+// KeyScope returns what the idempotency keys of e's durable steps derive from instead of its id, or "".
+func KeyScope(e *storagev1.Execution) string {
+	if e.RunKeyScope != "" {
+		return e.RunKeyScope + "~" + e.Discriminator
+	}
+	return e.Parent.GetKeyScope()
+}
+
 // IsSuspendedRow reports whether an encoded execution has a suspension.
 func IsSuspendedRow(value []byte) bool {
 	const executionSuspension = 74

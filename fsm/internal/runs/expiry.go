@@ -15,6 +15,7 @@ func (t *Table) ExpireAt(e *storagev1.Execution, atMS int64) {
 	if run := t.own(e); run != nil {
 		t.Stop(e)
 		t.expireAt(run, max(atMS, 1))
+		t.scanForAbandoned(run)
 	}
 }
 

@@ -36,6 +36,9 @@ func (t *Table) Stop(e *storagev1.Execution) {
 			t.Wake(run)
 		}
 	}
+	if e.CancelRequested {
+		t.scanForAbandoned(run)
+	}
 	if !isRunning {
 		t.stopCleanup(run)
 		t.stopHandlerCleanup(run, e)

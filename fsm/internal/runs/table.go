@@ -114,6 +114,7 @@ func (t *Table) Begin(e *storagev1.Execution) {
 	run := t.own(e)
 	if e.FirstStartedMs != 0 && !t.IsLost(e) {
 		resume(run.Run, e.Template)
+		t.scanForAbandoned(run)
 	} else {
 		run = t.keep(keys.RunIdentity(keys.IdentityOf(e)), &storagev1.Run{
 			Kind: e.Kind, Discriminator: e.Discriminator, FairnessKey: e.Template.FairnessKey, Steps: spec.PendingSteps(e.Template),
@@ -177,6 +178,7 @@ func (t *Table) PutStep(e *storagev1.Execution) bool {
 		return false
 	}
 	t.Tx.Set(keys.OfExecution(keys.KindStep, &id), rows.EncodeNamed(e))
+	t.noteFailedJournal(run, e)
 	p, item := rows.ProgressOf(run.Run, &id)
 	if i, isLive := slices.BinarySearch(p.GetLive(), item); isLive {
 		p.Live = slices.Delete(p.Live, i, i+1)

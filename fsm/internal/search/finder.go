@@ -72,6 +72,22 @@ func (f *Finder) find(id *keys.Identity, leased func(*keys.Identity) (*storagev1
 	return f.ready(id, series.Offsets(j))
 }
 
+// Unleased is Find with a few reads, for an execution that has started and can continue. It misses one that is leased, or that is ready in
+// an earlier stream of its job.
+func (f *Finder) Unleased(id *keys.Identity) (*storagev1.Execution, []byte) {
+	lookups := []func(*keys.Identity) (*storagev1.Execution, []byte){f.Dead, f.Retrying, f.Held}
+	if id.IsStep() {
+		lookups[0] = f.Ended
+	}
+	for _, lookup := range lookups {
+		if e, key := lookup(id); e != nil {
+			return e, key
+		}
+	}
+	e, key, _ := f.ownStream(id, rows.ReadJob(f.Rows, id.Tenant, id.JobID))
+	return e, key
+}
+
 // At reads the execution at key if it is id.
 func (f *Finder) At(key []byte, id *keys.Identity) (*storagev1.Execution, []byte) {
 	f.Spend()

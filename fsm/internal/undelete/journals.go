@@ -16,9 +16,10 @@ import (
 // order, or not at all. So the link between a parent and an unfinished child is never restored, and both are held for review.
 
 const (
-	reasonLargeJournal = "an execution cannot be restored, because its journal is too large to copy and the cluster no longer has it"
-	reasonOldJournal   = "durable steps and signals that were recorded after the recovery point are lost"
-	reasonChildren     = "any unfinished children were cancelled; see 'carillon executions journal', and requeue with --forget to start them again"
+	reasonLargeJournal   = "an execution cannot be restored, because its journal is too large to copy and the cluster no longer has it"
+	reasonJournalRemoval = "the journal of one of its executions is being removed"
+	reasonOldJournal     = "durable steps and signals that were recorded after the recovery point are lost"
+	reasonChildren       = "any unfinished children were cancelled; see 'carillon executions journal', and requeue with --forget to start them again"
 	// errorChildDeleted is stored in journals.
 	errorChildDeleted = "its parent was deleted and restored; it may already have run"
 )
@@ -92,11 +93,11 @@ func (p *plan) planJournals(m *move) *storagev1.UndeleteResult {
 		stored := rows.Get[storagev1.JournalIndex](p.Tx, keys.Journal(e))
 		switch {
 		case isBeingRemoved(stored, p.Tx.Meta.ClockMs):
-			return outcome(busy, "the journal of one of its executions is being removed")
+			return outcome(busy, reasonJournalRemoval)
 		case hasEnded(m.saved.Execution), e.State == succeeded:
 			continue
-		case stored != nil, !e.HasJournal:
-		case hasWholeJournal(x):
+		case stored != nil && stored.StagedFromMs == 0, !e.HasJournal:
+		case hasWholeJournal(x), p.isStaged(x, stored):
 			p.addReason(reasonOldJournal)
 		case m.e.OneShot:
 			return outcome(refused, reasonLargeJournal)
@@ -113,11 +114,16 @@ func (p *plan) planJournals(m *move) *storagev1.UndeleteResult {
 }
 
 // putJournal is putLogs for the journal. It also detaches e from its parent, and ends a suspension that a signal may have ended.
-func (rs *Restorer) putJournal(e *storagev1.Execution, saved *storagev1.SavedExecution, a action) {
+func (rs *Restorer) putJournal(p *plan, e *storagev1.Execution, saved *storagev1.SavedExecution, a action) {
 	key := keys.Journal(e)
 	index := rows.Get[storagev1.JournalIndex](rs.Tx, key)
+	if index.GetStagedFromMs() != 0 && !p.isStaged(saved, index) {
+		rs.discardStaged(key, index)
+		index = nil
+	}
 	if index == nil && hasWholeJournal(saved) {
-		index = rs.copyJournal(key, saved)
+		index = copiedIndex(saved.JournalIndex)
+		rs.copyEntries(key, index, saved.JournalEntries)
 	}
 	e.HasJournal = index != nil
 	rs.Executions.Journals.Revive(e)
@@ -135,10 +141,17 @@ func (rs *Restorer) putJournal(e *storagev1.Execution, saved *storagev1.SavedExe
 	}
 }
 
-func (rs *Restorer) copyJournal(key []byte, saved *storagev1.SavedExecution) *storagev1.JournalIndex {
-	// A new generation keeps the ids of new children apart from those that were started after the recovery point.
-	index := &storagev1.JournalIndex{LastPosition: saved.JournalIndex.LastPosition, Generation: saved.JournalIndex.Generation + 1}
-	for _, entry := range saved.JournalEntries {
+// copiedIndex returns the index that a saved journal has before its entries are copied. A new generation keeps the ids of new children
+// apart from those that were started after the recovery point, whose key scopes they share.
+func copiedIndex(saved *storagev1.JournalIndex) *storagev1.JournalIndex {
+	return &storagev1.JournalIndex{
+		LastPosition: saved.LastPosition, Generation: saved.Generation + 1, LastEffect: saved.LastEffect, ChildGeneration: saved.ChildGeneration,
+	}
+}
+
+// copyEntries stores saved entries, and their index at key.
+func (rs *Restorer) copyEntries(key []byte, index *storagev1.JournalIndex, entries []*storagev1.JournalEntry) {
+	for _, entry := range entries {
 		if rows.IsPendingChild(entry) {
 			entry.State, entry.Error = storagev1.JournalState_JOURNAL_STATE_CANCELLED, errorChildDeleted
 			entry.FinishOrder, entry.FinishedMs = index.LastPosition+1, rs.Tx.Stamp
@@ -147,5 +160,4 @@ func (rs *Restorer) copyJournal(key []byte, saved *storagev1.SavedExecution) *st
 		rs.Tx.Put(keys.OfJournalEntry(key, entry), entry)
 	}
 	rs.Tx.Put(key, index)
-	return index
 }

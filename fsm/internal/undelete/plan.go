@@ -64,7 +64,11 @@ type plan struct {
 
 // each plans the items in order, and passes each plan to apply before it makes the next.
 func (pl *Planner) each(c *storagev1.UndeleteJobs, apply func(*plan)) result.Result {
-	if !Fits(c.Items...) {
+	items := c.Items
+	if pl.Tx.Meta.Level < bound.JournalPagesLevel {
+		items = withoutPages(items)
+	}
+	if !Fits(items...) || c.SizeVT() > maxBytes {
 		return result.Result{Refusal: result.Invalid("jobs", "more than %d rows or %d bytes", bound.MaxBatch, maxBytes)}
 	}
 	b := &batch{pl, search.NewFinder(pl.Tx, 0), map[string]bool{}, map[byte]*unindexed{}, map[keys.SequenceRef]storagev1.UndeleteOutcome{}}
@@ -74,7 +78,7 @@ func (pl *Planner) each(c *storagev1.UndeleteJobs, apply func(*plan)) result.Res
 		}
 		b.jobIDs[s.JobId] = true
 	}
-	return result.EachItem(c.Items, func(s *storagev1.SavedJob) result.Item {
+	return result.EachItem(items, func(s *storagev1.SavedJob) result.Item {
 		p := &plan{batch: b, saved: s.CloneVT(), report: &storagev1.UndeleteResult{Outcome: restored}}
 		if other := p.decide(); other != nil {
 			if p.report = other; other.Outcome >= busy && s.Job.Sequence != nil {
@@ -100,7 +104,11 @@ func (p *plan) decide() *storagev1.UndeleteResult {
 	if part := invalidPart(p.saved, p.Tx.Meta); part != "" {
 		return outcome(refused, "the backup is inconsistent: "+part+" is not valid")
 	}
-	for _, step := range []func() *storagev1.UndeleteResult{p.planJob, p.findLeftovers, p.planExecutions, p.findBlobs, p.admit} {
+	steps := []func() *storagev1.UndeleteResult{p.planJob, p.findLeftovers, p.planExecutions, p.findBlobs, p.admit}
+	if p.saved.JournalPage != nil {
+		steps = []func() *storagev1.UndeleteResult{p.planJob, p.findLeftovers, p.planPage}
+	}
+	for _, step := range steps {
 		if other := step(); other != nil {
 			return other
 		}

@@ -46,6 +46,10 @@ func (rs *Restorer) apply(p *plan) {
 		return
 	}
 	s, j := p.saved, p.job
+	if s.JournalPage != nil {
+		rs.stagePage(s)
+		return
+	}
 	if !p.continues {
 		rs.putJob(p)
 	}
@@ -56,7 +60,7 @@ func (rs *Restorer) apply(p *plan) {
 	rs.putPayloads(p)
 	for _, m := range p.moves {
 		if m.action > keep {
-			rs.putExecution(j, m)
+			rs.putExecution(p, m)
 		}
 	}
 	for _, v := range p.verdicts {
@@ -139,7 +143,7 @@ func (rs *Restorer) putPayloads(p *plan) {
 	}
 }
 
-func (rs *Restorer) putExecution(j *storagev1.Job, m *move) {
+func (rs *Restorer) putExecution(p *plan, m *move) {
 	e, id, store := m.e, keys.IdentityOf(m.e), rs.Executions
 	switch {
 	case m.saved.LateFencing != 0:
@@ -156,15 +160,15 @@ func (rs *Restorer) putExecution(j *storagev1.Job, m *move) {
 	}
 	clearLease(e)
 	rs.putLogs(e, m.saved)
-	rs.putJournal(e, m.saved, m.action)
-	rs.putRun(m)
+	rs.putJournal(p, e, m.saved, m.action)
+	rs.putRun(p, m)
 	if m.isOvertaken {
 		rs.Tx.Meta.Incarnation++
 		e.SequencePosition = rs.Tx.Meta.Incarnation
 	}
 	switch {
 	case m.action == resume:
-		rs.resume(j, e)
+		rs.resume(p.job, e)
 	case m.action == hold:
 		e.Blocks, e.Tracked = false, false
 		quarantine.Hold(store, e)
@@ -221,7 +225,7 @@ func (rs *Restorer) putLogs(e *storagev1.Execution, saved *storagev1.SavedExecut
 }
 
 // putRun is putLogs for the progress and the steps of a workflow run. A run that has neither starts again if it is requeued.
-func (rs *Restorer) putRun(m *move) {
+func (rs *Restorer) putRun(p *plan, m *move) {
 	id := keys.IdentityOf(m.e)
 	if !rows.IsRun(m.e) {
 		return
@@ -233,7 +237,7 @@ func (rs *Restorer) putRun(m *move) {
 			e := step.Execution
 			clearLease(e)
 			rs.putLogs(e, step)
-			rs.putJournal(e, step, copyFinished)
+			rs.putJournal(p, e, step, copyFinished)
 			rs.Tx.Set(keys.OfExecution(keys.KindStep, new(keys.IdentityOf(e))), rows.EncodeNamed(e))
 		}
 	}

@@ -63,6 +63,7 @@ func Fits(items ...*storagev1.SavedJob) bool {
 	n := 0
 	for _, s := range items {
 		n += rowsPerJob + len(s.GetJob().GetQueuedMs()) + rowsOf(s.GetExecutions()) + len(s.GetVerdicts()) + 2*len(s.GetPayloads())
+		n += len(s.GetJournalPage().GetJournalEntries())
 	}
 	return n <= bound.MaxBatch && (&storagev1.UndeleteJobs{Items: items}).SizeVT() <= maxBytes
 }

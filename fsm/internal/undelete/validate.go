@@ -24,6 +24,9 @@ func invalidPart(s *storagev1.SavedJob, meta *storagev1.Meta) string {
 	if !v.isJob(s.Job) {
 		return "its definition"
 	}
+	if s.JournalPage != nil && !v.isPage(s.JournalPage) {
+		return "a page of a journal"
+	}
 	for i, x := range s.Executions {
 		if !v.isExecution(x) || rows.IsStep(x.Execution) && x.LateFencing == 0 {
 			return "an execution"
@@ -67,7 +70,7 @@ func (v validator) isJob(j *storagev1.Job) bool {
 	case j.Template == nil:
 		return series.IsOneShot(j)
 	}
-	return (!series.IsOneShot(j) || j.State == paused) && v.isTemplate(j.Template) && (v.Part > 0 || v.hasPayload(j.Template))
+	return (!series.IsOneShot(j) || j.State == paused) && v.isTemplate(j.Template) && (v.Part > 0 || v.JournalPage != nil || v.hasPayload(j.Template))
 }
 
 // isTemplate reports whether the job could have been created with t.
@@ -89,16 +92,22 @@ func (v validator) hasPayload(t *storagev1.Template) bool {
 	return t.BlobVersion == 0 || p != nil && uint64(len(p.Data)) == t.BlobSize
 }
 
+// isOwn reports whether e, which may be nil, has a valid identity that belongs to the job.
+func (v validator) isOwn(e *storagev1.Execution) bool {
+	if e == nil || e.Tenant != v.Tenant || e.JobId != v.JobId || e.Incarnation != v.Job.Incarnation {
+		return false
+	}
+	parsed, err := keys.ParseExecutionID(keys.ExecutionID(e))
+	return err == nil && parsed == keys.IdentityOf(e)
+}
+
 // isExecution makes the checks that also apply to steps and late attempts.
 func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	e := x.GetExecution()
-	if e == nil || e.Tenant != v.Tenant || e.JobId != v.JobId || e.Incarnation != v.Job.Incarnation || !v.isBucket(x.Bucket) {
+	if !v.isOwn(e) || !v.isBucket(x.Bucket) {
 		return false
 	}
 	id := keys.IdentityOf(e)
-	if parsed, err := keys.ParseExecutionID(id.String()); err != nil || parsed != id {
-		return false
-	}
 	if x.LateFencing != 0 {
 		return x.LateFencing <= v.meta.Fencing && len(e.Attempts) == 1
 	}

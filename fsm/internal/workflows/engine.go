@@ -66,6 +66,7 @@ func (en *Engine) advance(id keys.Identity) {
 	}
 	en.Tx.Charge(e.SizeVT() + run.SizeVT())
 	ps.limit = max(bound.MaxBatch, en.Tx.Work+1)
+	ps.stopAbandoned()
 	if run.Stopped {
 		ps.windDown()
 	} else if ps.execution != nil && ps.advanceSteps() {

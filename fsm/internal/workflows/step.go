@@ -126,6 +126,7 @@ func (s step) startItem(item uint32, input []byte) {
 	s.admit(item, &storagev1.Execution{
 		Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS, Discriminator: id.Discriminator,
 		JobVersion: run.JobVersion, OffsetMs: run.OffsetMs, RunKind: run.Kind, RunDiscriminator: run.Discriminator, Template: t,
+		RunKeyScope: rows.KeyScope(run),
 	})
 }
 
@@ -170,6 +171,7 @@ func (s step) retryItems() {
 			s.Executions.Journals.Revive(e)
 		}
 		s.Executions.Journals.ForgetFailedStep(e)
+		s.Tx.Work += s.Executions.RejoinChildren(e)
 		s.Events.Emit(storagev1.EventType_EVENT_TYPE_REQUEUED, e)
 		s.admit(keys.ParseStep(e.Discriminator).Item, e)
 	}

@@ -94,7 +94,8 @@ func (JournalKind) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{0}
 }
 
-// JournalState is the outcome of a journal entry. Only a pending entry changes.
+// JournalState is the outcome of a journal entry. Only a pending entry changes, except that a failed child becomes pending again if it is
+// requeued before its parent has recorded another function or child.
 type JournalState int32
 
 const (
@@ -656,6 +657,9 @@ type RecordJournalItem struct {
 	//	*RecordJournalItem_Child
 	//	*RecordJournalItem_Failure
 	Entry isRecordJournalItem_Entry `protobuf_oneof:"entry"`
+	// With child, gives the child's leases a key_scope. A worker sets it if it uses Lease.key_scope itself, so that children which are
+	// started by workers that do not, and may well be run by them, keep the same keys with every worker.
+	WithKeyScope bool `protobuf:"varint,20,opt,name=with_key_scope,json=withKeyScope,proto3" json:"with_key_scope,omitempty"`
 	// Declares that the journal had room when the worker called the function of this run or failure. The entry is then accepted even if
 	// the journal has filled up since, up to 100 entries and 8 MiB beyond its limits.
 	HadRoom       bool `protobuf:"varint,9,opt,name=had_room,json=hadRoom,proto3" json:"had_room,omitempty"`
@@ -764,6 +768,13 @@ func (x *RecordJournalItem) GetFailure() *JournalFailure {
 		}
 	}
 	return nil
+}
+
+func (x *RecordJournalItem) GetWithKeyScope() bool {
+	if x != nil {
+		return x.WithKeyScope
+	}
+	return false
 }
 
 func (x *RecordJournalItem) GetHadRoom() bool {
@@ -2035,7 +2046,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\fcancellation\x18\x05 \x01(\v2\x19.carillon.v1.JournalEntryR\fcancellation\"\x8f\x01\n" +
 	"\x14RecordJournalRequest\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.v1.RecordJournalItemR\x05items\x12A\n" +
-	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\x98\x03\n" +
+	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xc8\x03\n" +
 	"\x11RecordJournalItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2045,7 +2056,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x05sleep\x18\x05 \x01(\v2\x19.carillon.v1.JournalSleepH\x00R\x05sleep\x12.\n" +
 	"\x04wait\x18\x06 \x01(\v2\x18.carillon.v1.JournalWaitH\x00R\x04wait\x12,\n" +
 	"\x05child\x18\a \x01(\v2\x14.carillon.v1.JobSpecH\x00R\x05child\x12?\n" +
-	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureB\x06ڙ*\x02\b\x05H\x00R\afailure\x12#\n" +
+	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureB\x06ڙ*\x02\b\x05H\x00R\afailure\x12.\n" +
+	"\x0ewith_key_scope\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\fwithKeyScope\x12#\n" +
 	"\bhad_room\x18\t \x01(\bB\bڙ*\x04\b\x05\x10\x01R\ahadRoomB\a\n" +
 	"\x05entry\"\x8b\x02\n" +
 	"\n" +

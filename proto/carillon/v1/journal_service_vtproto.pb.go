@@ -488,6 +488,18 @@ func (m *RecordJournalItem) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i -= size
 	}
+	if m.WithKeyScope {
+		i--
+		if m.WithKeyScope {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa0
+	}
 	if m.HadRoom {
 		i--
 		if m.HadRoom {
@@ -1864,6 +1876,9 @@ func (m *RecordJournalItem) SizeVT() (n int) {
 	}
 	if m.HadRoom {
 		n += 2
+	}
+	if m.WithKeyScope {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3927,6 +3942,26 @@ func (m *RecordJournalItem) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.HadRoom = bool(v != 0)
+		case 20:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WithKeyScope", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.WithKeyScope = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -345,6 +345,9 @@ type Lease struct {
 	PayloadJson *string `protobuf:"bytes,23,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// Whether the execution has a journal; see LoadJournal.
 	HasJournal bool `protobuf:"varint,24,opt,name=has_journal,json=hasJournal,proto3" json:"has_journal,omitempty"`
+	// If set, derive the idempotency keys of durable steps from this instead of execution_id. A child job has it, because it gets another
+	// execution id if its parent starts it again after a restore. See RecordJournalItem.with_key_scope.
+	KeyScope string `protobuf:"bytes,40,opt,name=key_scope,json=keyScope,proto3" json:"key_scope,omitempty"`
 	// The state machine level of the execution's shard, from level 5. It is 0 below that.
 	Level uint32 `protobuf:"varint,25,opt,name=level,proto3" json:"level,omitempty"`
 	// How many of the earlier attempts do not count towards max_attempts, because they preceded a requeue, a suspension or a new journal
@@ -553,6 +556,13 @@ func (x *Lease) GetHasJournal() bool {
 		return x.HasJournal
 	}
 	return false
+}
+
+func (x *Lease) GetKeyScope() string {
+	if x != nil {
+		return x.KeyScope
+	}
+	return ""
 }
 
 func (x *Lease) GetLevel() uint32 {
@@ -1847,7 +1857,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
 	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
-	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\x97\t\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\xb4\t\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1877,7 +1887,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fpayload_text\x18\x16 \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
 	"\fpayload_json\x18\x17 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x12\x1f\n" +
 	"\vhas_journal\x18\x18 \x01(\bR\n" +
-	"hasJournal\x12\x14\n" +
+	"hasJournal\x12\x1b\n" +
+	"\tkey_scope\x18( \x01(\tR\bkeyScope\x12\x14\n" +
 	"\x05level\x18\x19 \x01(\rR\x05level\x12-\n" +
 	"\x12uncounted_attempts\x18\x1a \x01(\rR\x11uncountedAttempts\x12*\n" +
 	"\x0ereceived_order\x18\x1b \x01(\rH\x02R\rreceivedOrder\x88\x01\x01\x1a:\n" +

@@ -242,6 +242,15 @@ func (m *Lease) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.KeyScope) > 0 {
+		i -= len(m.KeyScope)
+		copy(dAtA[i:], m.KeyScope)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.KeyScope)))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xc2
+	}
 	if m.ReceivedOrder != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ReceivedOrder))
 		i--
@@ -1795,6 +1804,10 @@ func (m *Lease) SizeVT() (n int) {
 	}
 	if m.ReceivedOrder != nil {
 		n += 2 + protohelpers.SizeOfVarint(uint64(*m.ReceivedOrder))
+	}
+	l = len(m.KeyScope)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3736,6 +3749,38 @@ func (m *Lease) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.ReceivedOrder = &v
+		case 40:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field KeyScope", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.KeyScope = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -2970,6 +2970,8 @@ type JournalWrite struct {
 	Children []string `protobuf:"bytes,10,rep,name=children,proto3" json:"children,omitempty"`
 	// For CHILD. The state machine chooses its tenant and id.
 	Child *CreateJob `protobuf:"bytes,11,opt,name=child,proto3" json:"child,omitempty"`
+	// Level 5; ignored below it. For CHILD: as in carillon.v1.RecordJournalItem.
+	WithKeyScope bool `protobuf:"varint,30,opt,name=with_key_scope,json=withKeyScope,proto3" json:"with_key_scope,omitempty"`
 	// Level 5; ignored below it. For RUN and failure: as in carillon.v1.RecordJournalItem and JournalEntry.
 	Policy    *StepPolicy `protobuf:"bytes,12,opt,name=policy,proto3" json:"policy,omitempty"`
 	RunTimeUs int64       `protobuf:"varint,13,opt,name=run_time_us,json=runTimeUs,proto3" json:"run_time_us,omitempty"`
@@ -3089,6 +3091,13 @@ func (x *JournalWrite) GetChild() *CreateJob {
 		return x.Child
 	}
 	return nil
+}
+
+func (x *JournalWrite) GetWithKeyScope() bool {
+	if x != nil {
+		return x.WithKeyScope
+	}
+	return false
 }
 
 func (x *JournalWrite) GetPolicy() *StepPolicy {
@@ -4305,7 +4314,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"failedStepB\x11\n" +
 	"\x0f_received_order\"H\n" +
 	"\rJournalWrites\x127\n" +
-	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xd3\x04\n" +
+	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xf9\x04\n" +
 	"\fJournalWrite\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x12\n" +
@@ -4318,7 +4327,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\asignals\x18\t \x03(\tR\asignals\x12\x1a\n" +
 	"\bchildren\x18\n" +
 	" \x03(\tR\bchildren\x124\n" +
-	"\x05child\x18\v \x01(\v2\x1e.carillon.storage.v1.CreateJobR\x05child\x127\n" +
+	"\x05child\x18\v \x01(\v2\x1e.carillon.storage.v1.CreateJobR\x05child\x12$\n" +
+	"\x0ewith_key_scope\x18\x1e \x01(\bR\fwithKeyScope\x127\n" +
 	"\x06policy\x18\f \x01(\v2\x1f.carillon.storage.v1.StepPolicyR\x06policy\x12\x1e\n" +
 	"\vrun_time_us\x18\r \x01(\x03R\trunTimeUs\x12\x19\n" +
 	"\bhad_room\x18\x0e \x01(\bR\ahadRoom\x12:\n" +

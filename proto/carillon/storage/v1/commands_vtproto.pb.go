@@ -941,6 +941,7 @@ func (m *JournalWrite) CloneVT() *JournalWrite {
 	r.DelayMs = m.DelayMs
 	r.HasDelay = m.HasDelay
 	r.Child = m.Child.CloneVT()
+	r.WithKeyScope = m.WithKeyScope
 	r.Policy = m.Policy.CloneVT()
 	r.RunTimeUs = m.RunTimeUs
 	r.HadRoom = m.HadRoom
@@ -4024,6 +4025,18 @@ func (m *JournalWrite) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.WithKeyScope {
+		i--
+		if m.WithKeyScope {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xf0
+	}
 	if m.FinishRows != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FinishRows))
 		i--
@@ -6130,6 +6143,9 @@ func (m *JournalWrite) SizeVT() (n int) {
 	}
 	if m.FinishRows != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.FinishRows))
+	}
+	if m.WithKeyScope {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -14318,6 +14334,26 @@ func (m *JournalWrite) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 30:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WithKeyScope", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.WithKeyScope = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -24497,6 +24533,26 @@ func (m *JournalWrite) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 30:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WithKeyScope", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.WithKeyScope = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -173,7 +173,17 @@ type JournalIndex struct {
 	// When the journal is removed. 0 while the execution is unfinished, a dead letter or a step of a stored run.
 	ExpiresMs int64 `protobuf:"varint,11,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
 	// Level 5. The position of the entry of the kind CANCELLATION, or 0. The children that precede it must stop.
-	CancelledAt   uint32 `protobuf:"varint,12,opt,name=cancelled_at,json=cancelledAt,proto3" json:"cancelled_at,omitempty"`
+	CancelledAt uint32 `protobuf:"varint,12,opt,name=cancelled_at,json=cancelledAt,proto3" json:"cancelled_at,omitempty"`
+	// Level 5. The position of the latest function or child, or 0 if that is unknown.
+	LastEffect uint32 `protobuf:"varint,30,opt,name=last_effect,json=lastEffect,proto3" json:"last_effect,omitempty"`
+	// Level 5. The failed children that were requeued while the execution was running. Its own requeue links them to it again.
+	RequeuedChildren []string `protobuf:"bytes,31,rep,name=requeued_children,json=requeuedChildren,proto3" json:"requeued_children,omitempty"`
+	// Level 5. How many requeues have removed children. It is part of the key scopes of new children.
+	ChildGeneration uint32 `protobuf:"varint,32,opt,name=child_generation,json=childGeneration,proto3" json:"child_generation,omitempty"`
+	// Level 5. The job that has replaced the execution, until it has got the signals that no wait has received.
+	Successor string `protobuf:"bytes,33,opt,name=successor,proto3" json:"successor,omitempty"`
+	// Level 5. Set while an undelete sends the journal in pages: SavedJob.saved_ms of their backup.
+	StagedFromMs  int64 `protobuf:"varint,34,opt,name=staged_from_ms,json=stagedFromMs,proto3" json:"staged_from_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -295,6 +305,41 @@ func (x *JournalIndex) GetExpiresMs() int64 {
 func (x *JournalIndex) GetCancelledAt() uint32 {
 	if x != nil {
 		return x.CancelledAt
+	}
+	return 0
+}
+
+func (x *JournalIndex) GetLastEffect() uint32 {
+	if x != nil {
+		return x.LastEffect
+	}
+	return 0
+}
+
+func (x *JournalIndex) GetRequeuedChildren() []string {
+	if x != nil {
+		return x.RequeuedChildren
+	}
+	return nil
+}
+
+func (x *JournalIndex) GetChildGeneration() uint32 {
+	if x != nil {
+		return x.ChildGeneration
+	}
+	return 0
+}
+
+func (x *JournalIndex) GetSuccessor() string {
+	if x != nil {
+		return x.Successor
+	}
+	return ""
+}
+
+func (x *JournalIndex) GetStagedFromMs() int64 {
+	if x != nil {
+		return x.StagedFromMs
 	}
 	return 0
 }
@@ -830,8 +875,11 @@ type Parent struct {
 	Name    string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// 1 for a child whose parent has no parent.
 	Depth uint32 `protobuf:"varint,4,opt,name=depth,proto3" json:"depth,omitempty"`
-	// Set in an execution once its outcome has been reported. If it runs again, it is independent of the parent.
-	Reported      bool `protobuf:"varint,5,opt,name=reported,proto3" json:"reported,omitempty"`
+	// Set in an execution once its outcome has been reported. If it runs again, it is independent of the parent, unless a requeue has
+	// cleared this, from level 5.
+	Reported bool `protobuf:"varint,5,opt,name=reported,proto3" json:"reported,omitempty"`
+	// Level 5. The child's carillon.v1.Lease.key_scope, if it has one.
+	KeyScope      string `protobuf:"bytes,6,opt,name=key_scope,json=keyScope,proto3" json:"key_scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -901,11 +949,18 @@ func (x *Parent) GetReported() bool {
 	return false
 }
 
+func (x *Parent) GetKeyScope() string {
+	if x != nil {
+		return x.KeyScope
+	}
+	return ""
+}
+
 var File_carillon_storage_v1_journal_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\x9c\x03\n" +
+	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\xd9\x04\n" +
 	"\fJournalIndex\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
@@ -927,7 +982,13 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"cancelFrom\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\v \x01(\x03R\texpiresMs\x12!\n" +
-	"\fcancelled_at\x18\f \x01(\rR\vcancelledAt\"\xd0\x01\n" +
+	"\fcancelled_at\x18\f \x01(\rR\vcancelledAt\x12\x1f\n" +
+	"\vlast_effect\x18\x1e \x01(\rR\n" +
+	"lastEffect\x12+\n" +
+	"\x11requeued_children\x18\x1f \x03(\tR\x10requeuedChildren\x12)\n" +
+	"\x10child_generation\x18  \x01(\rR\x0fchildGeneration\x12\x1c\n" +
+	"\tsuccessor\x18! \x01(\tR\tsuccessor\x12$\n" +
+	"\x0estaged_from_ms\x18\" \x01(\x03R\fstagedFromMs\"\xd0\x01\n" +
 	"\rJournalStatus\x12\x1d\n" +
 	"\n" +
 	"last_order\x18\x01 \x01(\rR\tlastOrder\x12!\n" +
@@ -986,13 +1047,14 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"deadlineMs\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\afencing\x18\x03 \x01(\x04R\afencing\x12\x1a\n" +
-	"\bfinished\x18\x04 \x01(\bR\bfinished\"\x8c\x01\n" +
+	"\bfinished\x18\x04 \x01(\bR\bfinished\"\xa9\x01\n" +
 	"\x06Parent\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x19\n" +
 	"\bone_shot\x18\x02 \x01(\bR\aoneShot\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
 	"\x05depth\x18\x04 \x01(\rR\x05depth\x12\x1a\n" +
-	"\breported\x18\x05 \x01(\bR\breported*\xc0\x01\n" +
+	"\breported\x18\x05 \x01(\bR\breported\x12\x1b\n" +
+	"\tkey_scope\x18\x06 \x01(\tR\bkeyScope*\xc0\x01\n" +
 	"\vJournalKind\x12\x1c\n" +
 	"\x18JOURNAL_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOURNAL_KIND_RUN\x10\x01\x12\x16\n" +

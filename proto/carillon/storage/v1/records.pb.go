@@ -2915,6 +2915,8 @@ type Execution struct {
 	Parent *Parent `protobuf:"bytes,75,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Level 5. Set once the execution has been cancelled and its handler allowed to clean up. It can then only end as cancelled.
 	Cleanup *Cleanup `protobuf:"bytes,90,opt,name=cleanup,proto3" json:"cleanup,omitempty"`
+	// Level 5. For a step whose run is a child, the run's Parent.key_scope.
+	RunKeyScope string `protobuf:"bytes,91,opt,name=run_key_scope,json=runKeyScope,proto3" json:"run_key_scope,omitempty"`
 	// Level 4. Set if the execution was requeued before it had started. The start deadline of its template then does not apply to it.
 	IgnoresStartDeadline bool `protobuf:"varint,76,opt,name=ignores_start_deadline,json=ignoresStartDeadline,proto3" json:"ignores_start_deadline,omitempty"`
 	// Level 5. Set if the execution has jitter, and its ready key holds its due time instead of its nominal time.
@@ -3333,6 +3335,13 @@ func (x *Execution) GetCleanup() *Cleanup {
 		return x.Cleanup
 	}
 	return nil
+}
+
+func (x *Execution) GetRunKeyScope() string {
+	if x != nil {
+		return x.RunKeyScope
+	}
+	return ""
 }
 
 func (x *Execution) GetIgnoresStartDeadline() bool {
@@ -7533,7 +7542,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\xee\x11\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x92\x12\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7601,7 +7610,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"suspension\x18J \x01(\v2\x1f.carillon.storage.v1.SuspensionR\n" +
 	"suspension\x123\n" +
 	"\x06parent\x18K \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x126\n" +
-	"\acleanup\x18Z \x01(\v2\x1c.carillon.storage.v1.CleanupR\acleanup\x124\n" +
+	"\acleanup\x18Z \x01(\v2\x1c.carillon.storage.v1.CleanupR\acleanup\x12\"\n" +
+	"\rrun_key_scope\x18[ \x01(\tR\vrunKeyScope\x124\n" +
 	"\x16ignores_start_deadline\x18L \x01(\bR\x14ignoresStartDeadline\x12/\n" +
 	"\x14ready_key_has_offset\x18M \x01(\bR\x11readyKeyHasOffset\x12*\n" +
 	"\x0ereceived_order\x18U \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +

@@ -555,6 +555,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.Suspension = m.Suspension.CloneVT()
 	r.Parent = m.Parent.CloneVT()
 	r.Cleanup = m.Cleanup.CloneVT()
+	r.RunKeyScope = m.RunKeyScope
 	r.IgnoresStartDeadline = m.IgnoresStartDeadline
 	r.ReadyKeyHasOffset = m.ReadyKeyHasOffset
 	r.FailedStep = m.FailedStep
@@ -3298,6 +3299,15 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if len(m.RunKeyScope) > 0 {
+		i -= len(m.RunKeyScope)
+		copy(dAtA[i:], m.RunKeyScope)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.RunKeyScope)))
+		i--
+		dAtA[i] = 0x5
+		i--
+		dAtA[i] = 0xda
 	}
 	if m.Cleanup != nil {
 		size, err := m.Cleanup.MarshalToSizedBufferVT(dAtA[:i])
@@ -8158,6 +8168,10 @@ func (m *Execution) SizeVT() (n int) {
 	}
 	if m.Cleanup != nil {
 		l = m.Cleanup.SizeVT()
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	l = len(m.RunKeyScope)
+	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
@@ -15788,6 +15802,38 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 			if err := m.Cleanup.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 91:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RunKeyScope", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.RunKeyScope = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
@@ -31747,6 +31793,42 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 			if err := m.Cleanup.UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 91:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RunKeyScope", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			var stringValue string
+			if intStringLen > 0 {
+				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
+			}
+			m.RunKeyScope = stringValue
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

@@ -145,7 +145,10 @@ type SavedJob struct {
 	Executions []*SavedExecution `protobuf:"bytes,7,rep,name=executions,proto3" json:"executions,omitempty"`
 	Verdicts   []*SavedVerdict   `protobuf:"bytes,8,rep,name=verdicts,proto3" json:"verdicts,omitempty"`
 	// The large payloads of this part's executions and, in the first part, that of the job.
-	Payloads      []*SavedPayload `protobuf:"bytes,9,rep,name=payloads,proto3" json:"payloads,omitempty"`
+	Payloads []*SavedPayload `protobuf:"bytes,9,rep,name=payloads,proto3" json:"payloads,omitempty"`
+	// Level 5; ignored below it. If set, the item only sends some entries of a large journal ahead of the part with its number. It has the
+	// journal's index and the identity of its execution.
+	JournalPage   *SavedExecution `protobuf:"bytes,10,opt,name=journal_page,json=journalPage,proto3" json:"journal_page,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +246,13 @@ func (x *SavedJob) GetPayloads() []*SavedPayload {
 	return nil
 }
 
+func (x *SavedJob) GetJournalPage() *SavedExecution {
+	if x != nil {
+		return x.JournalPage
+	}
+	return nil
+}
+
 // SavedExecution is an execution with the rows that belong to it.
 type SavedExecution struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -258,8 +268,10 @@ type SavedExecution struct {
 	LogPages       []*SavedLogPage   `protobuf:"bytes,7,rep,name=log_pages,json=logPages,proto3" json:"log_pages,omitempty"`
 	JournalIndex   *JournalIndex     `protobuf:"bytes,8,opt,name=journal_index,json=journalIndex,proto3" json:"journal_index,omitempty"`
 	JournalEntries []*JournalEntry   `protobuf:"bytes,9,rep,name=journal_entries,json=journalEntries,proto3" json:"journal_entries,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Level 5. Set if the entries were sent ahead; see SavedJob.journal_page.
+	HasJournalPages bool `protobuf:"varint,10,opt,name=has_journal_pages,json=hasJournalPages,proto3" json:"has_journal_pages,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SavedExecution) Reset() {
@@ -353,6 +365,13 @@ func (x *SavedExecution) GetJournalEntries() []*JournalEntry {
 		return x.JournalEntries
 	}
 	return nil
+}
+
+func (x *SavedExecution) GetHasJournalPages() bool {
+	if x != nil {
+		return x.HasJournalPages
+	}
+	return false
 }
 
 type SavedLogPage struct {
@@ -602,7 +621,7 @@ const file_carillon_storage_v1_undelete_proto_rawDesc = "" +
 	"\n" +
 	"\"carillon/storage/v1/undelete.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/journal.proto\x1a!carillon/storage/v1/records.proto\x1a\"carillon/storage/v1/workflow.proto\"C\n" +
 	"\fUndeleteJobs\x123\n" +
-	"\x05items\x18\x01 \x03(\v2\x1d.carillon.storage.v1.SavedJobR\x05items\"\xeb\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x1d.carillon.storage.v1.SavedJobR\x05items\"\xb3\x03\n" +
 	"\bSavedJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12*\n" +
@@ -614,7 +633,9 @@ const file_carillon_storage_v1_undelete_proto_rawDesc = "" +
 	"executions\x18\a \x03(\v2#.carillon.storage.v1.SavedExecutionR\n" +
 	"executions\x12=\n" +
 	"\bverdicts\x18\b \x03(\v2!.carillon.storage.v1.SavedVerdictR\bverdicts\x12=\n" +
-	"\bpayloads\x18\t \x03(\v2!.carillon.storage.v1.SavedPayloadR\bpayloads\"\x80\x04\n" +
+	"\bpayloads\x18\t \x03(\v2!.carillon.storage.v1.SavedPayloadR\bpayloads\x12F\n" +
+	"\fjournal_page\x18\n" +
+	" \x01(\v2#.carillon.storage.v1.SavedExecutionR\vjournalPage\"\xac\x04\n" +
 	"\x0eSavedExecution\x12<\n" +
 	"\texecution\x18\x01 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\x12\x16\n" +
 	"\x06bucket\x18\x02 \x01(\rR\x06bucket\x12!\n" +
@@ -624,7 +645,9 @@ const file_carillon_storage_v1_undelete_proto_rawDesc = "" +
 	"\tlog_index\x18\x06 \x01(\v2\x1d.carillon.storage.v1.LogIndexR\blogIndex\x12>\n" +
 	"\tlog_pages\x18\a \x03(\v2!.carillon.storage.v1.SavedLogPageR\blogPages\x12F\n" +
 	"\rjournal_index\x18\b \x01(\v2!.carillon.storage.v1.JournalIndexR\fjournalIndex\x12J\n" +
-	"\x0fjournal_entries\x18\t \x03(\v2!.carillon.storage.v1.JournalEntryR\x0ejournalEntries\"r\n" +
+	"\x0fjournal_entries\x18\t \x03(\v2!.carillon.storage.v1.JournalEntryR\x0ejournalEntries\x12*\n" +
+	"\x11has_journal_pages\x18\n" +
+	" \x01(\bR\x0fhasJournalPages\"r\n" +
 	"\fSavedLogPage\x12\x18\n" +
 	"\afencing\x18\x01 \x01(\x04R\afencing\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x120\n" +
@@ -688,21 +711,22 @@ var file_carillon_storage_v1_undelete_proto_depIdxs = []int32{
 	3,  // 2: carillon.storage.v1.SavedJob.executions:type_name -> carillon.storage.v1.SavedExecution
 	5,  // 3: carillon.storage.v1.SavedJob.verdicts:type_name -> carillon.storage.v1.SavedVerdict
 	6,  // 4: carillon.storage.v1.SavedJob.payloads:type_name -> carillon.storage.v1.SavedPayload
-	9,  // 5: carillon.storage.v1.SavedExecution.execution:type_name -> carillon.storage.v1.Execution
-	10, // 6: carillon.storage.v1.SavedExecution.run:type_name -> carillon.storage.v1.Run
-	3,  // 7: carillon.storage.v1.SavedExecution.steps:type_name -> carillon.storage.v1.SavedExecution
-	11, // 8: carillon.storage.v1.SavedExecution.log_index:type_name -> carillon.storage.v1.LogIndex
-	4,  // 9: carillon.storage.v1.SavedExecution.log_pages:type_name -> carillon.storage.v1.SavedLogPage
-	12, // 10: carillon.storage.v1.SavedExecution.journal_index:type_name -> carillon.storage.v1.JournalIndex
-	13, // 11: carillon.storage.v1.SavedExecution.journal_entries:type_name -> carillon.storage.v1.JournalEntry
-	14, // 12: carillon.storage.v1.SavedLogPage.page:type_name -> carillon.storage.v1.LogPage
-	15, // 13: carillon.storage.v1.SavedVerdict.verdict:type_name -> carillon.storage.v1.RangeVerdict
-	0,  // 14: carillon.storage.v1.UndeleteResult.outcome:type_name -> carillon.storage.v1.UndeleteOutcome
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	3,  // 5: carillon.storage.v1.SavedJob.journal_page:type_name -> carillon.storage.v1.SavedExecution
+	9,  // 6: carillon.storage.v1.SavedExecution.execution:type_name -> carillon.storage.v1.Execution
+	10, // 7: carillon.storage.v1.SavedExecution.run:type_name -> carillon.storage.v1.Run
+	3,  // 8: carillon.storage.v1.SavedExecution.steps:type_name -> carillon.storage.v1.SavedExecution
+	11, // 9: carillon.storage.v1.SavedExecution.log_index:type_name -> carillon.storage.v1.LogIndex
+	4,  // 10: carillon.storage.v1.SavedExecution.log_pages:type_name -> carillon.storage.v1.SavedLogPage
+	12, // 11: carillon.storage.v1.SavedExecution.journal_index:type_name -> carillon.storage.v1.JournalIndex
+	13, // 12: carillon.storage.v1.SavedExecution.journal_entries:type_name -> carillon.storage.v1.JournalEntry
+	14, // 13: carillon.storage.v1.SavedLogPage.page:type_name -> carillon.storage.v1.LogPage
+	15, // 14: carillon.storage.v1.SavedVerdict.verdict:type_name -> carillon.storage.v1.RangeVerdict
+	0,  // 15: carillon.storage.v1.UndeleteResult.outcome:type_name -> carillon.storage.v1.UndeleteOutcome
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_undelete_proto_init() }

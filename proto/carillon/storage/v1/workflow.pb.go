@@ -202,7 +202,11 @@ type Run struct {
 	// Level 4. From this time on, the leases of steps that were asked to stop are not renewed. 0 means never.
 	RenewUntilMs int64 `protobuf:"varint,15,opt,name=renew_until_ms,json=renewUntilMs,proto3" json:"renew_until_ms,omitempty"`
 	// Level 5. Set if the run has a cleanup timeout, but the handlers of its steps may no longer clean up. A requeue clears it.
-	SkipsCleanup  bool `protobuf:"varint,16,opt,name=skips_cleanup,json=skipsCleanup,proto3" json:"skips_cleanup,omitempty"`
+	SkipsCleanup bool `protobuf:"varint,16,opt,name=skips_cleanup,json=skipsCleanup,proto3" json:"skips_cleanup,omitempty"`
+	// Level 5. Set once a step with a journal has failed.
+	HasFailedJournals bool `protobuf:"varint,17,opt,name=has_failed_journals,json=hasFailedJournals,proto3" json:"has_failed_journals,omitempty"`
+	// Level 5. The key of the step row at which the search for failed steps that cannot continue goes on. Empty if there is no search.
+	AbandonFrom   []byte `protobuf:"bytes,18,opt,name=abandon_from,json=abandonFrom,proto3" json:"abandon_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -333,6 +337,20 @@ func (x *Run) GetSkipsCleanup() bool {
 		return x.SkipsCleanup
 	}
 	return false
+}
+
+func (x *Run) GetHasFailedJournals() bool {
+	if x != nil {
+		return x.HasFailedJournals
+	}
+	return false
+}
+
+func (x *Run) GetAbandonFrom() []byte {
+	if x != nil {
+		return x.AbandonFrom
+	}
+	return nil
 }
 
 // StepProgress is the state of one step of a run. Items start in the order of their indexes, so those below
@@ -527,7 +545,7 @@ const file_carillon_storage_v1_workflow_proto_rawDesc = "" +
 	"\bposition\x18\x03 \x01(\x04R\bposition\x12,\n" +
 	"\x12blocked_nominal_ms\x18\x04 \x01(\x03R\x10blockedNominalMs\x12\x12\n" +
 	"\x04dead\x18\x05 \x01(\bR\x04dead\x12\x17\n" +
-	"\awake_ms\x18\x06 \x01(\x03R\x06wakeMs\"\x84\x04\n" +
+	"\awake_ms\x18\x06 \x01(\x03R\x06wakeMs\"\xd7\x04\n" +
 	"\x03Run\x126\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\x04kind\x12$\n" +
 	"\rdiscriminator\x18\x02 \x01(\tR\rdiscriminator\x127\n" +
@@ -545,7 +563,9 @@ const file_carillon_storage_v1_workflow_proto_rawDesc = "" +
 	"\vcleaning_up\x18\x0e \x01(\bR\n" +
 	"cleaningUp\x12$\n" +
 	"\x0erenew_until_ms\x18\x0f \x01(\x03R\frenewUntilMs\x12#\n" +
-	"\rskips_cleanup\x18\x10 \x01(\bR\fskipsCleanup\"\xee\x03\n" +
+	"\rskips_cleanup\x18\x10 \x01(\bR\fskipsCleanup\x12.\n" +
+	"\x13has_failed_journals\x18\x11 \x01(\bR\x11hasFailedJournals\x12!\n" +
+	"\fabandon_from\x18\x12 \x01(\fR\vabandonFrom\"\xee\x03\n" +
 	"\fStepProgress\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x1a\n" +

@@ -111,6 +111,7 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 // parseWrite translates an item, except for the definition of a child.
 func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fencing uint64, nowMS int64) *storagev1.JournalWrite {
 	w := &storagev1.JournalWrite{ExecutionId: item.GetExecutionId(), Fencing: fencing, Name: item.GetName(), HadRoom: item.GetHadRoom()}
+	w.WithKeyScope = item.GetWithKeyScope()
 	v.JournalName("name", w.Name)
 	switch run, sleep, wait := item.GetRun(), item.GetSleep(), item.GetWait(); {
 	case run != nil:

@@ -218,6 +218,10 @@ var fields = []Field{
 		fact: Fact{"Attempt timeout", "The queue's, if it has one"},
 	},
 	{
+		Name: "cleanup_timeout", path: "cleanup_timeout", section: Retries, Label: "Time to clean up when cancelled", Control: Line,
+		Placeholder: "no cleanup", Hint: "A handler with durable steps may undo its work first.", fact: Fact{"Cleanup timeout", ""},
+	},
+	{
 		Name: "lease", path: "lease", section: Retries, Label: "Lease duration", Control: Line, Placeholder: "30s",
 		Hint: "How long a worker may go without a heartbeat.", fact: Fact{"Lease duration", ""},
 	},

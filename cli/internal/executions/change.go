@@ -14,7 +14,8 @@ func cancelCommand() *cmd.Command {
 		Name: "cancel", Usage: "Cancel an execution, or ask its worker to stop if it is running", ArgsUsage: "[ID]",
 		Description: "Select one execution by ID, or many with filter flags or --all. A filter starts a task on the server, which\n" +
 			"continues if the command is interrupted and leaves executions that are created later alone. Recurring jobs\n" +
-			"keep firing; pause or delete them to stop that.",
+			"keep firing; pause or delete them to stop that.\n\n" +
+			"If the job has a --cleanup-timeout, its handler may first run further durable steps, for at most that long.",
 		Examples: `# Cancel an execution; 'executions list' prints the IDs.
 			carillon executions cancel "$EXECUTION_ID" --reason 'order withdrawn'
 			# Count a campaign's unfinished executions in the mail queue, then cancel them.
@@ -22,7 +23,7 @@ func cancelCommand() *cmd.Command {
 			carillon executions cancel --queue mail --label campaign=spring`,
 		Flags: append([]flags.Flag{
 			flags.String("reason", "`TEXT` that records why the execution was cancelled").AllowEmpty(),
-			flags.Bool("skip-cleanup", "Also cancel the cleanup steps of the workflow run with this ID"),
+			flags.Bool("skip-cleanup", "Give the handler no time to clean up, and cancel the cleanup steps of a workflow run; needs an ID"),
 		}, tasks.JobFilterFlags("unfinished executions")...),
 		Action: cmd.Remote(cancelExecution),
 	}
@@ -34,7 +35,7 @@ func cancelExecution(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	if filter != nil && c.Bool("skip-cleanup") {
-		return c.Usagef("--skip-cleanup needs the ID of a workflow run, not a filter")
+		return c.Usagef("--skip-cleanup needs the ID of an execution, not a filter")
 	}
 	if filter != nil {
 		return cancelExecutions(ctx, c, filter)

@@ -162,7 +162,8 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 		{"parent", e.GetParentId()}, {"child name", e.GetChildName()}, {"suspended at", e.GetSuspension().GetName()},
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
 		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
-		{"times out", cell.Time(e.GetAttemptDeadline())}, {"replaced by", e.GetReplacedBy()},
+		{"times out", cell.Time(e.GetAttemptDeadline())}, {"cleanup ends by", cell.Time(e.GetCleanupDeadline())},
+		{"replaced by", e.GetReplacedBy()},
 		{"result", cell.Data(e.GetResult())}, {"error", cell.FirstLine(e.GetError())}, {"progress", cell.Data(e.GetProgress())},
 	})...)
 	if e.GetRedacted() {

@@ -60,6 +60,8 @@ var jobFields = slices.Concat([]flags.Flag{
 		In(failure).Sets("attempt_timeout"),
 	flags.String("run-timeout", "Stop a workflow run after this `DURATION` and make it a dead letter (default: no limit)").
 		In(failure).Sets("run_timeout"),
+	flags.String("cleanup-timeout", "Let a cancelled handler with durable steps clean up for at most this `DURATION` (default: no cleanup)").
+		In(failure).Sets("cleanup_timeout"),
 }, retry.Flags(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
@@ -105,6 +107,7 @@ func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 		{"lease", cell.Duration(j.GetLease())},
 		{"attempt timeout", cell.Duration(j.GetAttemptTimeout())},
 		{"run timeout", cell.Duration(j.GetRunTimeout())},
+		{"cleanup timeout", cell.Duration(j.GetCleanupTimeout())},
 		{"start deadline", cell.Duration(j.GetStartDeadline())},
 		{"retention", cell.Duration(j.GetRetention())},
 		{"version", fmt.Sprint(j.GetVersion())},

@@ -114,6 +114,7 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	_, isState := storagev1.ExecutionState_name[int32(e.State)]
 	switch {
 	case v.seen[id], !hasValidEntries(x), hasLostFutureAttempt(e), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
+		e.Cleanup != nil && v.meta.Level >= bound.CleanupTimeoutLevel && !isValidCleanup(e),
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,
 		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs:
@@ -121,6 +122,10 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	}
 	v.seen[id] = true
 	return hasEnded(e) || rows.IsStep(e) || v.hasPayload(e.Template)
+}
+
+func isValidCleanup(e *storagev1.Execution) bool {
+	return !rows.IsRun(e) && e.FirstStartedMs != 0 && e.State != waiting && areTimes(e.Cleanup.DeadlineMs)
 }
 
 // hasLostFutureAttempt reports whether e lists a lost lease that would still count after a requeue.

@@ -16,9 +16,13 @@ func (ps *pass) stopAbandoned() {
 		return
 	}
 	run.AbandonFrom = nil
+	steps := keys.StepsPrefix(run.ID)
+	if !bytes.HasPrefix(from, steps) { // only damage causes that
+		from = steps
+	}
 	isOver := run.ExpiresMs != 0 || ps.execution.GetCancelRequested()
 	var abandoned []*storagev1.Execution
-	ps.Tx.Scan(from, keys.PrefixEnd(keys.StepsPrefix(run.ID)), func(key, value []byte) bool {
+	ps.Tx.Scan(from, keys.PrefixEnd(steps), func(key, value []byte) bool {
 		if !ps.mayContinue() {
 			run.AbandonFrom = bytes.Clone(key)
 			return false

@@ -64,3 +64,13 @@ func JournalWatchIDs(id Identity) []uint64 {
 
 // KeyScope returns what the idempotency keys of e's durable steps derive from instead of its id, or "".
 func KeyScope(e *storagev1.Execution) string { return rows.KeyScope(e) }
+
+// CanReportAgain reports whether the failure of the child e, which may be nil, is undone in its parent's journal if it is requeued.
+func CanReportAgain(r Reader, e *storagev1.Execution) bool {
+	if !e.GetParent().GetReported() || ReadMeta(r).Level < bound.RelativesLevel {
+		return false
+	}
+	_, key := rows.ParentJournal(e.Parent)
+	v := journals.View{JournalIndex: rows.Get[storagev1.JournalIndex](r, key), Key: key, Rows: r}
+	return v.JournalIndex != nil && v.RevocableFailure(e.Parent.Name).GetChildJobId() == e.JobId
+}

@@ -34,11 +34,34 @@ func (s jobScene) warningsOfSignal(name, payload string) string {
 	})
 }
 
-func TestTheAdviceForAFailedChildDoesNotRunItTwice(t *testing.T) {
+func TestTheAdviceForAFailedChildIsToRequeueBoth(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
 	parent := s.suspendAt("j", `"child":{}`)
 	child := s.failNextLease()
 	s.failNextLease()
+	shows(t, s.adviceFor("j"), "requeue this execution afterwards", "<carillon dead-letters requeue '"+child.ExecutionId)
+	shows(t, s.adviceFor(child.JobId), "its parent gets the result", "<carillon dead-letters requeue '"+child.ExecutionId)
+	s.wantWarning(s.warningsOfRequeue(child.ExecutionId))
+	shows(t, s.adviceFor("j"), "<carillon dead-letters requeue "+parent)
+}
+
+func TestTheAdviceForAChildThatWasRequeuedWhileItsParentRanIsAPlainRequeue(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	parent := s.suspendAt("j", `"child":{}`)
+	child := s.failNextLease()
+	lease := s.wantLeases(1)[0]
+	s.wantWarning(s.warningsOfRequeue(child.ExecutionId), "parent_not_updated", parent)
+	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+	shows(t, s.adviceFor("j"), "Once it has succeeded", "<carillon dead-letters requeue "+parent)
+}
+
+func TestTheAdviceForACompensatedChildDoesNotRunItTwice(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	parent := s.suspendAt("j", `"child":{}`)
+	child := s.failNextLease()
+	lease := s.wantLeases(1)[0]
+	s.recordEntries(lease, `"name":"refund","run":{}`)
+	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 	shows(t, s.adviceFor("j"), "after 1 attempt, not counting suspensions", `the child "x" is recorded`, "requeue --forget x "+parent)
 	shows(t, s.adviceFor(child.JobId), "does not reach the parent", "<carillon jobs explain --tenant default --execution "+parent+" j>")
 

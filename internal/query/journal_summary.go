@@ -36,11 +36,15 @@ type FailedChild struct {
 	Name string
 	// Current is its execution, or nil if that is gone or was not looked up.
 	Current *storagev1.Execution
+	// CanReportAgain means that a requeue of the child undoes its failure.
+	CanReportAgain bool
 }
 
 func (s *Situation) readJournals(r fsm.Reader) {
 	s.Journals = map[*storagev1.Execution]JournalSummary{}
+	s.CanReportAgain = map[*storagev1.Execution]bool{}
 	for _, e := range slices.Concat(s.Finished, s.Pending) {
+		s.CanReportAgain[e] = fsm.CanReportAgain(r, e)
 		if e.HasJournal && len(s.Journals) < maxSummarizedJournals {
 			s.Journals[e] = summarizeJournal(r, e)
 		}
@@ -70,7 +74,9 @@ func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
 			if len(s.FailedChildren) < MaxInspectedChildren {
 				child, _ = fsm.FindOneShot(r, e.Tenant, entry.ChildJobId)
 			}
-			s.FailedChildren = append(s.FailedChildren, FailedChild{Name: entry.Name, Current: child.Execution})
+			s.FailedChildren = append(s.FailedChildren, FailedChild{
+				Name: entry.Name, Current: child.Execution, CanReportAgain: fsm.CanReportAgain(r, child.Execution),
+			})
 		}
 	}
 	s.UnreceivedSignals = slices.DeleteFunc(s.UnreceivedSignals, func(name string) bool { return received[name] })

@@ -41,6 +41,8 @@ type Situation struct {
 	Outdated map[*storagev1.Execution][]string
 	// Journals covers the first few executions in CurrentRuns that have a journal.
 	Journals map[*storagev1.Execution]JournalSummary
+	// CanReportAgain is set for the failed children in CurrentRuns whose result would still reach their parents.
+	CanReportAgain map[*storagev1.Execution]bool
 	// Head is the job that the job's execution is blocked by, if any.
 	Head fsm.OneShot
 

@@ -155,6 +155,8 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 	switch {
 	case isStep(e):
 		f.listSteps(fsm.RunID(e))
+	case in.CanReportAgain[e]:
+		f.Message += " If it is requeued and succeeds, its parent gets the result. Requeue the parent too if that has failed."
 	case e.Parent.GetReported():
 		referToParent(f, e.Parent)
 	case in.Job == nil:
@@ -183,7 +185,7 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
 	}
-	if e.Parent.GetReported() { // see referToParent
+	if e.Parent.GetReported() && !in.CanReportAgain[e] { // see referToParent
 		return f
 	}
 	return in.requeue(f, remedy, e)

@@ -159,6 +159,9 @@ func (in *Input) unreceivedSignals(e *storagev1.Execution) string {
 // forgetChildren completes the advice for a dead letter with failed children. words is its requeue command without the id. That
 // command is withheld if it is known to repeat a child's work.
 func (in *Input) forgetChildren(f finding, remedy, words string, e *storagev1.Execution) finding {
+	if advice, ok := in.requeueChildren(f, remedy, words, e); ok {
+		return advice
+	}
 	var failed, requeued, unknown []string
 	for _, child := range in.Journals[e].FailedChildren {
 		failed = append(failed, child.Name)
@@ -185,6 +188,31 @@ func (in *Input) forgetChildren(f finding, remedy, words string, e *storagev1.Ex
 		words += " --forget " + shellword.Quote(name)
 	}
 	return f.fix(remedy+", and start its failed children again", command(words, fsm.ExecutionID(e)))
+}
+
+// requeueChildren is forgetChildren if all failed children can still report to e, which keeps the steps that they have recorded.
+func (in *Input) requeueChildren(f finding, remedy, words string, e *storagev1.Execution) (_ finding, ok bool) {
+	var names, dead []string
+	for _, child := range in.Journals[e].FailedChildren {
+		c := child.Current
+		if !child.CanReportAgain || !in.MayRead(c.Tenant, c.Template.GetQueue()) || c.State > storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+			return f, false
+		}
+		names = append(names, child.Name)
+		if c.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+			dead = append(dead, shellword.Quote(fsm.ExecutionID(c)))
+		}
+	}
+	f.Message += " The failure of " + listNames("child", "children", names) + " is recorded in its journal."
+	if len(dead) > 0 {
+		f.Message += " Requeueing a child undoes that, so requeue this execution afterwards."
+		if strings.HasPrefix(e.Tenant, "-") { // it begins the ids
+			dead = slices.Insert(dead, 0, "--")
+		}
+		return f.fix("Requeue its failed children", "carillon dead-letters requeue "+strings.Join(dead, " ")), true
+	}
+	f.Message += " A requeue of that work is under way or has succeeded. Once it has succeeded, a requeue of this execution gets the result."
+	return f.fix(remedy, command(words, fsm.ExecutionID(e))), true
 }
 
 // referToParent replaces the advice for a child whose failure its parent has recorded, because repairing both would run the child twice.

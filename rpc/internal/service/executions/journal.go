@@ -129,7 +129,7 @@ func (s *Service) warnOfReportedChild(ctx context.Context, requeued []fsm.Identi
 	reading, cancel := context.WithTimeout(ctx, reportedChildTimeout)
 	defer cancel()
 	if e := query.FindReportedChild(reading, s.Shards, requeued); e != nil {
-		call.WarnOfState(ctx, "parent_not_updated", "the child %q runs again, but its result does not reach its parent, which has recorded the "+
-			"failure; requeueing the parent with --forget would start a second child. The parent is %s", e.Parent.Name, e.Parent.ExecutionId)
+		call.WarnOfState(ctx, "parent_not_updated", "the child %q runs again, but its parent keeps the failure, because it is running, "+
+			"has ended or may have compensated; see 'carillon jobs explain' for the parent, %s", e.Parent.Name, e.Parent.ExecutionId)
 	}
 }

@@ -78,10 +78,12 @@ func (r *recorder) durableCommand() *storagev1.Command {
 		return r.continueHandler(e, journal)
 	case kind == KindReady && r.oneIn(2):
 		return &storagev1.Command{Claim: &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w4", Picks: [][]byte{hint}}}
+	case kind == KindDead && e.Parent != nil:
+		return requeueWith(id, nil)
 	case kind == KindDead && len(journal) > 0:
 		return requeueWith(id, &storagev1.DeadLetterOrder{Forget: []string{pick(r, journal...).Name}})
 	case r.oneIn(6):
-		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint}}
+		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint, SkipCleanup: r.oneIn(4)}}
 	}
 	return hintedSignal(r.s, id, pick(r, "approved", "rejected", "other"), pick(r, "", "", "yes"))
 }
@@ -118,6 +120,7 @@ func (r *recorder) stepOutcome(e *storagev1.Execution) *storagev1.Command {
 
 func (r *recorder) anyChild(name string) *storagev1.JournalWrite {
 	w, c := durableChild(name), r.create()
+	w.WithKeyScope = r.oneIn(2)
 	w.Child.Template, w.Child.Labels, w.Child.Paused, w.Child.CatchUp = c.Template, c.Labels, c.Paused, c.CatchUp
 	if r.oneIn(4) {
 		c.Template.Steps = r.workflow()

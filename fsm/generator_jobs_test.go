@@ -44,6 +44,9 @@ func (r *recorder) create() *storagev1.CreateJob {
 			Retry:           &storagev1.RetryPolicy{MaxAttempts: uint32(r.rng.IntN(4)), MaxLost: uint32(r.rng.IntN(3)), FirstDelayMs: 2000, FactorThousandths: 1500, JitterThousandths: 300},
 		},
 	}
+	if r.hasJournals && r.m.Meta().Level >= CleanupTimeoutLevel {
+		c.Template.CleanupTimeoutMs = pick[int64](r, 0, 30_000, bound.HourMS)
+	}
 	switch r.rng.IntN(5) {
 	case 0:
 		c.Schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 10_000 * (1 + r.rng.Int64N(5)), MaxRuns: uint64(r.rng.IntN(20))}}

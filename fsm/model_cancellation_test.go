@@ -16,7 +16,9 @@ type modelCleanup struct {
 	order uint64
 }
 
-func (m *modelTest) isOverdue(e *modelExecution) bool { return e.cleanup != nil && m.now >= e.cleanup.deadline }
+func (m *modelTest) isOverdue(e *modelExecution) bool {
+	return e.cleanup != nil && m.now >= e.cleanup.deadline
+}
 
 // cancelGently is stop for a cancellation that allows a cleanup.
 func (m *modelTest) cancelGently(e *modelExecution) {

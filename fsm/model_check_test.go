@@ -52,6 +52,9 @@ func (m *modelTest) check(*rapid.T) {
 		return
 	}
 	m.checked = m.index
+	m.followOverdueCleanups()
+	m.settle()
+	m.followOverdueCleanups() // a child may have resumed its parent
 	m.settle()
 	m.checkExecutions()
 	m.checkSequences()

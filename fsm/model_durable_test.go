@@ -34,8 +34,9 @@ func TestModelOfDurableSteps(t *testing.T) {
 	for _, situation := range []string{
 		"early signal", "repeated signal", "conflicting signal", "late signal", "resumed by a signal", "resumed by a child",
 		"suspended", "gathering", "wait already over", "replay done", "replay timed_out",
-		"child done", "child failed", "child cancelled", "orphan", "forgotten",
 		"call pending", "call failed", "call done", "finished together", "rival finished", "failed step forgotten",
+		"child done", "child failed", "child cancelled", "orphan", "forgotten", "child rejoined",
+		"cleanup of leased", "cleanup of retrying", "cleanup retried", "cleanup overdue", "cleanup skipped",
 	} {
 		if isWholeRun && reached[situation] == 0 {
 			t.Errorf("the model never reached %q", situation)
@@ -55,6 +56,8 @@ func (m *modelTest) durableStep(*rapid.T) {
 		m.onExecution(m.cancel, "retrying", "leased"), m.onJob(m.resume, "paused"), m.onExecution(m.record, storedStates...))
 	add(1, m.wait, m.leader, m.restart, m.split, m.limit, m.maintain, m.lateReport, m.onJob(m.pause, "active"), m.onJob(m.delete, "active", "paused"),
 		m.onJob(m.reschedule, "active", "paused"), m.onExecution(m.retryNow, "retrying"), m.onExecution(m.requeue, "dead"), m.onExecution(m.purge, "dead"))
+	add(3, m.onExecution(m.cancel, "retrying", "leased", "ready"), m.onExecution(m.requeue, "dead"))
+	add(1, m.onExecution(m.forceCancel, "retrying", "leased"))
 	choose(m, choices...)()
 }
 
@@ -91,6 +94,11 @@ type modelJournal struct {
 	// rivals are the sleeps and waits that finish before the first of the children in racing.
 	rivals []string
 	racing []*modelEntry
+	// exists is set by the first entry, and lastEffect is the createOrder of the latest function or child.
+	exists     bool
+	lastEffect uint64
+	// requeued has the children that were requeued while the execution was leased.
+	requeued []*modelJob
 }
 
 // journalOf returns the journal of an execution. That of a one-shot job stays the same if the job is rescheduled.
@@ -105,7 +113,7 @@ func (m *modelTest) journalOf(e *modelExecution) *modelJournal {
 
 func (j *modelJournal) find(name string, isSignal bool) *modelEntry {
 	for _, x := range j.entries {
-		if x.name == name && (x.kind == entrySignal) == isSignal {
+		if x.name == name && name != "" && (x.kind == entrySignal) == isSignal {
 			return x
 		}
 	}
@@ -149,7 +157,7 @@ func (m *modelTest) runHandler(e *modelExecution) {
 	}
 	c := &storagev1.Completion{ExecutionId: e.id.String(), Fencing: e.lease.fencing, Outcome: storagev1.Outcome_OUTCOME_SNOOZED, AwaitsAll: m.oneIn(2)}
 	for _, x := range m.journalOf(e).entries {
-		if x.kind != entrySignal && x.isPending() != m.oneIn(6) {
+		if x.kind != entrySignal && x.kind != entryCancellation && x.isPending() != m.oneIn(6) {
 			c.Awaits = append(c.Awaits, x.name)
 		}
 	}
@@ -222,6 +230,7 @@ func (m *modelTest) addEntry(e *modelExecution, cmd *storagev1.Command) {
 	case w.Kind == entryChild:
 		x.child = m.drawJob("", true)
 		x.child.parent, x.child.catchUp = e, storagev1.CatchUp_CATCH_UP_ALL
+		x.child.cleanupTimeout, x.child.startOrder = 0, x.createOrder
 		w.Child = x.child.definition()
 	}
 	x.entryView, j.entries = j.outcome(x, m.now), append(j.entries, x)
@@ -323,8 +332,10 @@ func (e *modelExecution) hasEnded() bool {
 	return !e.isLive() && e.state != "dead" && e.state != "failed"
 }
 
-// isOrphan reports whether j is a child whose parent has ended without its outcome.
-func (j *modelJob) isOrphan() bool { return j.parent != nil && !j.hasReported && j.parent.hasEnded() }
+// isOrphan reports whether j is a child whose parent has ended or was cancelled without its outcome.
+func (j *modelJob) isOrphan() bool {
+	return j.parent != nil && !j.hasReported && (j.parent.hasEnded() || j.parent.hasCancelledChild(j))
+}
 
 func (m *modelTest) pendingChildren() []*modelJob {
 	children := m.jobsIn("active", "paused", "exhausted", "deleted")
@@ -375,6 +386,7 @@ func (m *modelTest) checkJournals() {
 		if e.isSuspended() {
 			suspended++
 		}
+		m.journalOf(e).noteEntries()
 		if want := m.journalOf(e).entries; len(want) > 0 {
 			got := ReadJournal(m.s, m.find(e))
 			expectEqual(m, "entries of "+e.id.JobID, len(got), len(want))

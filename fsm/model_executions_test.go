@@ -26,8 +26,9 @@ type modelExecution struct {
 	// outdatedSince is when the wait for a newer worker began.
 	outdatedSince int64
 	// lease is the latest lease.
-	lease  *modelLease
-	cancel bool
+	lease   *modelLease
+	cancel  bool
+	cleanup *modelCleanup
 	// lost counts the leases lost in a row.
 	lost   uint32
 	reason storagev1.DeadReason
@@ -116,7 +117,7 @@ func (m *modelTest) hint(e *modelExecution) []byte {
 func (m *modelTest) cancel(e *modelExecution) {
 	m.expect(okIf(e.isLive() || e.state == "cancelled"),
 		&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: e.id.String(), Hint: m.hint(e)}})
-	e.stop()
+	m.cancelGently(e)
 }
 
 func (m *modelTest) retryNow(e *modelExecution) {
@@ -161,6 +162,7 @@ func (m *modelTest) requeuedWith(e *modelExecution, order *storagev1.DeadLetterO
 	redefine()
 	e.revive()
 	m.forgetFailedStep(e)
+	m.rejoinRelatives(e)
 	return true
 }
 

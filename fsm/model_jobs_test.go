@@ -16,10 +16,10 @@ type modelSettings struct {
 	maxAttempts, maxLost uint32
 	timeout, maxElapsed  int64
 	// followsQueue means that maxAttempts is the built-in default, and not pinned.
-	followsQueue  bool
-	startDeadline int64
-	runTimeout    int64
-	steps         []*storagev1.Step
+	followsQueue               bool
+	startDeadline              int64
+	runTimeout, cleanupTimeout int64
+	steps                      []*storagev1.Step
 }
 
 func (m *modelTest) drawSettings() modelSettings {
@@ -29,6 +29,9 @@ func (m *modelTest) drawSettings() modelSettings {
 	}
 	if m.oneIn(3) {
 		s.maxAttempts, s.followsQueue = 5, m.level < QueueRetryLevel || !m.oneIn(3)
+	}
+	if m.hasChildren {
+		s.cleanupTimeout = choose[int64](m, 0, 20_000, 300_000)
 	}
 	if m.hasWorkflows && m.oneIn(2) {
 		s.steps = m.drawSteps()
@@ -43,7 +46,7 @@ func (s modelSettings) template() *storagev1.Template {
 	}
 	return &storagev1.Template{
 		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout, StartDeadlineMs: s.startDeadline, Steps: s.steps,
-		RunTimeoutMs: s.runTimeout,
+		RunTimeoutMs: s.runTimeout, CleanupTimeoutMs: s.cleanupTimeout,
 		Retry: &storagev1.RetryPolicy{
 			MaxAttempts: s.maxAttempts, MaxLost: s.maxLost, MaxElapsedMs: s.maxElapsed, FirstDelayMs: modelBackoffMS, FactorThousandths: 2000,
 			Pinned: pinned,
@@ -69,6 +72,7 @@ type modelJob struct {
 	// parent is set for a child, and hasReported once the parent has its outcome.
 	parent      *modelExecution
 	hasReported bool
+	startOrder  uint64
 
 	// A one-shot job is waiting until it fires.
 	oneShot, waiting bool

@@ -105,7 +105,7 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 		extend = 0 // whether this would shorten the time that a new leader has added depends on the lease's timer
 	}
 	before, isOverdue := *l, e.cancel && e.run != nil && e.run.limit.renewUntil != 0 && m.now >= e.run.limit.renewUntil
-	e.cancel = e.cancel || e.mustStop()
+	e.cancel = e.cancel || e.mustStop() || m.isOverdue(e)
 	l.length = cmp.Or(extend, l.length)
 	l.deadline = max(l.deadline, m.now+l.length)
 	enforces := m.intN(4) == 0
@@ -148,6 +148,8 @@ func (m *modelTest) retry(e *modelExecution, delay int64) {
 	switch {
 	case e.cancel:
 		e.state = "cancelled"
+	case e.cleanup != nil:
+		m.retryCleanup(e, delay)
 	case e.maxLost > 0 && e.lost >= e.maxLost:
 		e.die(storagev1.DeadReason_DEAD_REASON_POISONED)
 	case e.attempt-e.base >= e.lease.maxAttempts, e.maxElapsed > 0 && m.now+delay > e.firstStart+e.maxElapsed:
@@ -229,6 +231,7 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 		}
 		m.retry(e, e.backoff())
 	}
+	m.limitCleanup(e)
 	if e.mustStop() {
 		e.stop()
 	}

@@ -82,6 +82,11 @@ func (e *modelExecution) isLateAt(ms int64) bool {
 
 // expireIfLate ends an execution that has missed its start deadline. A step has that of its run.
 func (m *modelTest) expireIfLate(e *modelExecution) bool {
+	if e.state == "ready" && m.isOverdue(e) {
+		m.reached["cleanup overdue"]++
+		e.state = "cancelled"
+		return true
+	}
 	e = cmp.Or(e.run, e)
 	if e.isLateAt(m.now) {
 		e.state = "expired"

@@ -20,6 +20,7 @@ func TestACleanupTimeoutIsSetShownAndSkipped(t *testing.T) {
 	s.prints("", "jobs create --id order --in 1h --cleanup-timeout 5m", exit.OK)
 	s.prints("", "jobs update order --in 0s --cleanup-timeout 10m", exit.OK, `cleanup timeout +10m`)
 	s.prints("", "jobs get order -o json", exit.OK, `"cleanupTimeout": +"600s"`)
+	s.Advance(time.Second)
 	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
 	res, err := workers.Claim(t.Context(), connect.NewRequest(&carillonv1.ClaimRequest{
 		Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(time.Minute),

@@ -143,8 +143,8 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
 		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease), hasJournal: l.GetHasJournal(),
-		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedOrder: l.GetReceivedOrder(), receivedAt: now,
-		isReplay: l.ReceivedOrder != nil,
+		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedAt: now,
+		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
 		e.attemptDeadline = now.Add(e.AttemptTimeout)

@@ -302,7 +302,8 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 	case errors.As(err, &snooze):
 		end.name, end.item.Outcome = "snoozed", &carillonv1.CompleteItem_Snoozed{Snoozed: snooze.message()}
 	case errors.As(err, &final):
-		end.name, end.item.Outcome = "failed_final", failure(&carillonv1.Failed{Error: end.text, NonRetryable: true, FailedStep: e.failedStep(err)})
+		failed := &carillonv1.Failed{Error: end.text, NonRetryable: true, FailedStep: e.failedStep(err)}
+		end.name, end.item.Outcome = "failed_final", failure(failed)
 	case errors.Is(context.Cause(ctx), ErrShutdown), errors.As(err, &back):
 		end.name, end.item.Outcome = "released", &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}}
 	default:

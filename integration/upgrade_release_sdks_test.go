@@ -171,7 +171,8 @@ func (o *mixedOrders) expectFailureIsHiddenFrom(released string) {
 	const id = "declined"
 	worker := client.NewWorker(o.client, client.WorkerConfig{Queues: []string{durableQueue}},
 		func(ctx context.Context, _ *client.Execution) ([]byte, error) {
-			_, declined := durable.RunWith(ctx, "charge", durable.Policy{MaxAttempts: 1}, func(context.Context) (int, error) { return 0, io.EOF })
+			charge := func(context.Context) (int, error) { return 0, io.EOF }
+			_, declined := durable.RunWith(ctx, "charge", durable.Policy{MaxAttempts: 1}, charge)
 			_, _, err := durable.Wait[bool](ctx, "approved", 0)
 			return fmt.Append(nil, declined), err
 		})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/durable"
 )
 
@@ -111,4 +113,64 @@ func TestParallelBranchesWaitIndependently(t *testing.T) {
 	f.Advance(0)
 	f.expectEvents("<nil>", "close")
 	f.expectState("parent", "SUCCEEDED")
+}
+
+func TestAFixedNumberOfBranchesLimitsAFanOut(t *testing.T) {
+	f := start(t)
+	f.config.Middleware = []client.Middleware{clienttest.ForceReplays(t)}
+	f.work(func(ctx context.Context) error {
+		items := make(chan int, 5)
+		for i := range cap(items) {
+			items <- i
+		}
+		close(items)
+		work := func(ctx context.Context) error {
+			for i := range items {
+				_ = f.step(ctx, fmt.Sprint("item ", i))
+				if err := durable.Sleep(ctx, fmt.Sprint("nap ", i), time.Duration(3-i%3)*time.Hour); err != nil {
+					return err
+				}
+			}
+			return nil
+		}
+		return durable.Parallel(ctx, work, work)
+	})
+	f.Advance(time.Minute)
+	slices.Sort(f.events)
+	f.expectEvents("item 0", "item 1")
+	f.Advance(2 * time.Hour)
+	f.expectEvents("item 2")
+	f.Advance(day)
+	f.expectState("parent", "SUCCEEDED")
+}
+
+func TestWorkThatASuspensionDisturbsGetsAWarning(t *testing.T) {
+	handlers := map[string]func(context.Context) error{
+		"branch": besideWait(sleeping("nap", 0)),
+		"goroutine": func(ctx context.Context) error {
+			var late errgroup.Group
+			_ = awaitReply(ctx)
+			late.Go(func() error { return durable.Sleep(ctx, "nap", 0) })
+			return late.Wait()
+		},
+		"deadline": func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, time.Hour)
+			defer cancel()
+			return awaitReply(ctx)
+		},
+	}
+	for name, handler := range handlers {
+		t.Run(name, func(t *testing.T) {
+			f := start(t)
+			f.noteWarnings()
+			f.work(handler)
+			f.Advance(time.Second)
+			if name == "deadline" {
+				f.expectEvents("warning about reply")
+			} else {
+				f.expectEvents("warning about")
+			}
+			f.expectState("parent", "SUSPENDED")
+		})
+	}
 }

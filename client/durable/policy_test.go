@@ -62,7 +62,8 @@ func TestAFunctionsErrorCanChangeWhatThePolicyDoes(t *testing.T) {
 	})
 	f.Advance(day)
 	f.expectEvents("0s", "5h0m0s", "5h0m0s")
-	if e := f.expectState("parent", "DEAD"); e.GetError() != `step "ship" timed out in attempt 3: context deadline exceeded` || len(keys) != 1 {
+	e := f.expectState("parent", "DEAD")
+	if e.GetError() != `step "ship" timed out in attempt 3: context deadline exceeded` || len(keys) != 1 {
 		t.Errorf("the error is %q, and the keys are %v", e.GetError(), keys)
 	}
 }

@@ -135,8 +135,9 @@ func run[T any](
 		}
 	}
 	result, err = decode[T](call, entry, "")
-	if returned, stored := reflect.TypeOf(value), reflect.TypeOf(result); err == nil && returned != nil && returned != stored {
-		call.Warn(fmt.Sprintf("a step's result of the type %v became a %v when it was stored: declare its type instead of any", returned, stored))
+	returned, stored := reflect.TypeOf(value), reflect.TypeOf(result)
+	if err == nil && returned != nil && returned != stored {
+		call.Warn(fmt.Sprintf("a step's result changed from %v to %v when it was stored: declare its type instead of any", returned, stored))
 	}
 	return result, err
 }

@@ -119,6 +119,9 @@ func (a *Attempt) admit(ctx context.Context, id uint64) (*Call, error) {
 	case hasReturned:
 		return nil, errReturned
 	}
+	if len(a.suspended) > 0 {
+		a.scope.Warn(lateBranchWarning, "")
+	}
 	if g.call != nil {
 		g.call.hasNestedCall = true
 	}
@@ -152,8 +155,8 @@ func (c *Call) takeName() error {
 	r := a.view.record(c.name)
 	switch {
 	case r.isTaken && c.kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT:
-		return errors.New(`the name was used twice in one attempt; to wait for the same signal in a loop, give each wait a name of its own, ` +
-			`as in durable.WaitAny[T](ctx, fmt.Sprint("reminder-", i), timeout, signal)`)
+		return errors.New(`the name was used twice in one attempt; to wait for the same signal in a loop, give each wait ` +
+			`a name of its own, as in durable.WaitAny[T](ctx, fmt.Sprint("reminder-", i), timeout, signal)`)
 	case r.isTaken:
 		return errors.New("the name was used twice in one attempt; in a loop, add the index to it")
 	case r.entry != nil && r.entry.GetKind() != c.kind:

@@ -9,10 +9,12 @@ import (
 )
 
 const (
-	caughtErrorWarning = "the handler went on after a step without a policy failed, so a replay calls that step again and may take another " +
-		"branch: use durable.RunWith, which records the failure"
+	caughtErrorWarning = "the handler went on after a step without a policy failed, so a replay calls that step again and may take " +
+		"another branch: use durable.RunWith, which records the failure"
 	lateGoroutineWarning = "a goroutine could not begin a durable call, because another one was suspended: " +
 		"use durable.Parallel or durable.Race for branches that wait"
+	lateBranchWarning = "a branch went on after another was suspended: if they share a lock or a semaphore, the suspension has " +
+		"released it too early; to limit a fan-out, start fewer branches that each take the next item"
 	deadlineAdvice = "the deadline of a context cannot end a wait that is suspended: " +
 		"give Wait, WaitAny or First a timeout, or use durable.Race with durable.Sleep"
 )

@@ -77,7 +77,8 @@ func (v *view) load(entries []*carillonv1.JournalEntry, status *carillonv1.Journ
 		}
 		r := v.add(entry)
 		r.pendingAt = v.loadedOrder
-		r.isOverdue = isPending(entry) && (kind == carillonv1.JournalKind_JOURNAL_KIND_SLEEP || kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT)
+		isWait := kind == carillonv1.JournalKind_JOURNAL_KIND_SLEEP || kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT
+		r.isOverdue = isWait && isPending(entry)
 		if firstOrder(entry) > 0 {
 			v.unrequested = append(v.unrequested, r)
 		}

@@ -42,7 +42,9 @@ func TestATimerOrSignalBeatsALaterChildWhileTheParentHasNoWorker(t *testing.T) {
 		r.await(e, "retrying", names...)
 		r.signal(ExecutionID(e), "s0", strings.Repeat("x", c.bytes))
 		r.now += c.afterMS
-		r.must(reportCommand(&storagev1.Completion{ExecutionId: ExecutionID(child), Fencing: child.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}))
+		r.must(reportCommand(&storagev1.Completion{
+			ExecutionId: ExecutionID(child), Fencing: child.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+		}))
 		r.expectFinishOrder(e, names, c.want)
 	}
 }

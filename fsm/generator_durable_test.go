@@ -115,7 +115,8 @@ func (r *recorder) stepOutcome(e *storagev1.Execution) *storagev1.Command {
 	failure := func(attempt uint32) *storagev1.JournalWrite { return durableFailure("ship", attempt, r.oneIn(3)) }
 	return pick(r,
 		writesUnder(e, failure(1)), writesUnder(e, failure(1), failure(2)), writesUnder(e, failure(1), durableRun("ship", "sent")),
-		writesUnder(e, durableFinish("settle", "approved", "first", "ship")), reportCommand(failedStepReport(e, "ship")), reportCommand(suspension))
+		writesUnder(e, durableFinish("settle", "approved", "first", "ship")),
+		reportCommand(failedStepReport(e, "ship")), reportCommand(suspension))
 }
 
 func (r *recorder) anyChild(name string) *storagev1.JournalWrite {

@@ -15,7 +15,8 @@ func (m *modelTest) drawCall(j *modelJournal) *storagev1.JournalWrite {
 	if x := j.find("ship", false); x != nil {
 		failures = x.failures
 	}
-	return choose(m, durableRun("ship", "sent"), durableFailure("ship", failures+1, m.oneIn(4)), durableFailure("ship", max(failures, 1), false))
+	return choose(m,
+		durableRun("ship", "sent"), durableFailure("ship", failures+1, m.oneIn(4)), durableFailure("ship", max(failures, 1), false))
 }
 
 func (x *modelEntry) isFurtherCall(w *storagev1.JournalWrite) bool {

@@ -31,9 +31,7 @@ func (s *server) chargeAndWait(l *carillonv1.Lease, result string) (charge, wait
 func (s *server) loadJournal(l *carillonv1.Lease) *carillonv1.LoadJournalResponse {
 	s.t.Helper()
 	res := call(s.t, s.journals().LoadJournal, &carillonv1.LoadJournalRequest{Id: l.GetExecutionId(), LeaseToken: l.GetLeaseToken()})
-	if res.Status != nil {
-		res.Status.Time = nil // so that responses can be compared
-	}
+	res.Status = nil // it changes with the time and with signals
 	return res
 }
 

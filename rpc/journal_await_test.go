@@ -49,7 +49,8 @@ func TestAwaitJournalFinishesEntriesInTheOrderOfTheirEvents(t *testing.T) {
 	recorded := s.recordEntries(lease,
 		`"name":"late","wait":{"signals":["b"]}`, `"name":"timer","sleep":{"duration":"2s"}`, `"name":"early","wait":{"signals":["a"]}`,
 		`"name":"open","wait":{"signals":["c"]}`, `"name":"run","run":{"resultText":"12345"}`)
-	if st := recorded[4].Status; st.LastOrder != 5 || st.FreeEntries != 1995 || st.FreeBytes != 8<<20-8 || st.Time.AsTime().UnixMilli() != s.b.now {
+	st := recorded[4].Status
+	if st.LastOrder != 5 || st.FreeEntries != 1995 || st.FreeBytes != 8<<20-8 || st.Time.AsTime().UnixMilli() != s.b.now {
 		t.Errorf("the status is %v", st)
 	}
 	before := s.b.commands
@@ -86,7 +87,8 @@ func TestAwaitJournalWakesWithoutDelay(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newScene(t, 1)
 				lease := s.claimOne(&carillonv1.JobSpec{})
-				s.recordEntries(lease, `"name":"wait","wait":{"signals":["go"]}`, `"name":"child","child":{}`, `"name":"sleep","sleep":{"duration":"5s"}`)
+				s.recordEntries(lease,
+					`"name":"wait","wait":{"signals":["go"]}`, `"name":"child","child":{}`, `"name":"sleep","sleep":{"duration":"5s"}`)
 				s.b.pass(1)
 				got, start := make(chan string), time.Now()
 				go func() {
@@ -124,7 +126,8 @@ func TestAwaitJournalEndsASleepWhenTheLeadersClockReachesItsDeadline(t *testing.
 				return nil
 			}
 			res := must(s.awaitEntries(lease, time.Minute, "nap"))
-			if took := time.Since(clock.start); outcomesOf(res.Entries) != "nap:2" || took != 20*time.Millisecond || s.b.commands-before != wantCommands {
+			took := time.Since(clock.start)
+			if outcomesOf(res.Entries) != "nap:2" || took != 20*time.Millisecond || s.b.commands-before != wantCommands {
 				t.Errorf("with a lag of %d ms, got %v after %v and %d commands", lagMS, res, took, s.b.commands-before)
 			}
 		})
@@ -137,7 +140,8 @@ func TestAwaitJournalEndsAtItsLimitOrWithItsNode(t *testing.T) {
 		lease := s.claimOne(&carillonv1.JobSpec{})
 		s.recordEntries(lease, `"name":"x","wait":{"signals":["go"]}`)
 		start, before := time.Now(), s.b.commands
-		if res := must(s.awaitEntries(lease, limits.MaxWait, "x")); len(res.Entries) > 0 || time.Since(start) != limits.MaxWait || s.b.commands != before {
+		res := must(s.awaitEntries(lease, limits.MaxWait, "x"))
+		if len(res.Entries) > 0 || time.Since(start) != limits.MaxWait || s.b.commands != before {
 			t.Errorf("got %v after %v", res, time.Since(start))
 		}
 
@@ -178,7 +182,8 @@ func TestAwaitJournalReturnsLargeValuesInOrderOverSeveralCalls(t *testing.T) {
 	}
 	for calls := 1; len(names) > 0; calls++ {
 		res := must(s.awaitEntries(lease, 0, names...))
-		if len(res.Entries) == 0 || len(res.Entries) == n || res.SizeVT() > 4<<20 || res.Status.LastOrder != res.Entries[len(res.Entries)-1].FinishOrder {
+		got := len(res.Entries)
+		if got == 0 || got == n || res.SizeVT() > 4<<20 || res.Status.LastOrder != res.Entries[got-1].FinishOrder {
 			t.Fatalf("call %d returned %s and %v", calls, outcomesOf(res.Entries), res.Status)
 		}
 		for _, e := range res.Entries {
@@ -198,7 +203,8 @@ func TestAwaitJournalFinishesMoreSleepsThanOneCommandCan(t *testing.T) {
 	s.recordEntries(lease, entries[1000])
 	s.b.pass(1000)
 	res := must(s.awaitEntries(lease, 0, numberedTexts("%d", limits.MaxAwaitedNames)...))
-	if len(res.Entries) != 1001 || !slices.IsSortedFunc(res.Entries, func(a, b *carillonv1.JournalEntry) int { return int(a.Position) - int(b.Position) }) {
+	byPosition := func(a, b *carillonv1.JournalEntry) int { return int(a.Position) - int(b.Position) }
+	if len(res.Entries) != 1001 || !slices.IsSortedFunc(res.Entries, byPosition) {
 		t.Errorf("got %d entries: %.100s", len(res.Entries), outcomesOf(res.Entries))
 	}
 }
@@ -217,7 +223,8 @@ func TestAwaitJournalNamesWhatIsWrong(t *testing.T) {
 	if res := must(s.awaitEntries(lease, 0, "x", "0")); outcomesOf(res.Entries) != "0:2" {
 		t.Errorf("got %s", outcomesOf(res.Entries))
 	}
-	if _, err := s.awaitEntries(lease, 0, "x"); connect.CodeOf(answered(err)) != connect.CodeInvalidArgument || !strings.Contains(err.Error(), "do not fit") {
+	_, err := s.awaitEntries(lease, 0, "x")
+	if connect.CodeOf(answered(err)) != connect.CodeInvalidArgument || !strings.Contains(err.Error(), "do not fit") {
 		t.Errorf("a payload that does not fit gives %v", err)
 	}
 }
@@ -246,5 +253,6 @@ func TestAwaitJournalOverREST(t *testing.T) {
 	s.recordEntries(lease, `"name":"x","wait":{"signals":["go"]}`)
 	s.sendSignal(lease, "go", []byte("[1]"))
 	body := `{"leaseToken":"` + lease.LeaseToken + `","names":["x"],"wait":"5s","payloadFormat":"json"}`
-	a.want(a.do("POST", "/v1/executions/"+lease.ExecutionId+"/await-journal", body), 200, `"resultJson":[1]`, `"finishOrder":3`, `"lastOrder":3`)
+	res := a.do("POST", "/v1/executions/"+lease.ExecutionId+"/await-journal", body)
+	a.want(res, 200, `"resultJson":[1]`, `"finishOrder":3`, `"lastOrder":3`)
 }

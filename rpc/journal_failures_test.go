@@ -55,7 +55,8 @@ func TestAFailedFunctionIsRetriedUnderItsPolicy(t *testing.T) {
 	if lease.Level != 5 || lease.Attempt != 5 || lease.UncountedAttempts != 4 || lease.ReceivedOrder == nil {
 		t.Errorf("the lease is %v", lease)
 	}
-	if res := must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"ship"}})); res.State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
+	res := must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"ship"}}))
+	if res.State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
 		t.Errorf("a suspension on a retry that is due gives %v", res.State)
 	}
 	lease = s.claimAll()[0]
@@ -182,7 +183,8 @@ func TestAJournalWithAFailureWaitsForAWorkerThatUnderstandsIt(t *testing.T) {
 			_, err := s.LoadJournal(t.Context(), &carillonv1.LoadJournalRequest{Id: lease.ExecutionId, LeaseToken: lease.LeaseToken})
 			wantCode(t, err, connect.CodeFailedPrecondition)
 			_, _ = s.finish(lease, &carillonv1.Failed{NonRetryable: true}) // whatever the worker reports is too late
-			if e := s.execution(lease.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING || !strings.Contains(e.Error, "0.5.0") {
+			e := s.execution(lease.ExecutionId)
+			if e.State != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING || !strings.Contains(e.Error, "0.5.0") {
 				t.Fatalf("the execution is %v", e)
 			}
 			s.b.pass(48 * time.Hour.Milliseconds())

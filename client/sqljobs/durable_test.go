@@ -34,3 +34,23 @@ func TestOnceCommitsOnceForEachDurableStep(t *testing.T) {
 		}
 	})
 }
+
+func TestARetryOfAStepInTheSameAttemptIsNotASecondOnce(t *testing.T) {
+	onEachDatabase(t, func(f *fixture) {
+		_, err := f.server().Client().Create(f.Context(), client.Job{})
+		f.must(err)
+		f.server().Work(client.WorkerConfig{Queues: []string{"default"}}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
+			afterCommit := errors.New("the response was lost")
+			return durable.RunWith(ctx, "charge", durable.Policy{InitialBackoff: -1}, func(ctx context.Context) ([]byte, error) {
+				defer func() { afterCommit = nil }()
+				_, err := f.jobs.Once(ctx, f.db, e, f.effect(nil, nil))
+				return nil, errors.Join(err, afterCommit)
+			})
+		})
+		f.server().Advance(time.Minute)
+		f.expectEffects(1)
+		if f.log.count("a second Once") > 0 {
+			f.Error("the retry was reported as a second call")
+		}
+	})
+}

@@ -160,7 +160,7 @@ func (c *Call) reserveRoom() error {
 
 // invoke calls the function. With a policy, it applies the timeout and treats a panic as an error.
 func (c *Call) invoke(step Step, policy *carillonv1.StepPolicy) (timedOut bool, err error) {
-	ctx := context.WithValue(c.ctx, runningKey{}, c)
+	ctx := context.WithValue(c.ctx, runningKey{}, &Invocation{c})
 	outer := c.goroutine.call
 	c.goroutine.call = c
 	defer func() { c.goroutine.call = outer }()
@@ -213,10 +213,13 @@ func (a *Attempt) FailedStep(err error) string {
 
 type runningKey struct{}
 
-// Running returns the call whose function ctx belongs to, or nil.
-func Running(ctx context.Context) *Call {
-	c, _ := ctx.Value(runningKey{}).(*Call)
-	return c
+// Invocation is one run of a step's function. A step with a policy can have several in one attempt.
+type Invocation struct{ *Call }
+
+// Running returns the invocation that ctx belongs to, or nil.
+func Running(ctx context.Context) *Invocation {
+	invocation, _ := ctx.Value(runningKey{}).(*Invocation)
+	return invocation
 }
 
 // Key returns the idempotency key of the call's function. Users store it and all SDKs derive it alike, so it must not change.

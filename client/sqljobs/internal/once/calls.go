@@ -35,14 +35,14 @@ type attempt struct {
 	id        string
 	number    uint32
 	fencing   uint64
-	// step separates the runs of durable steps' functions. It is weak because a Call refers to its Execution.
-	step weak.Pointer[journal.Call]
+	// step separates the runs of durable steps' functions. It is weak because an Invocation refers to its Execution.
+	step weak.Pointer[journal.Invocation]
 }
 
 // attempts maps each attempt to its *calls, until its Execution is garbage collected.
 var attempts sync.Map
 
-func callsOf(e *client.Execution, step *journal.Call) *calls {
+func callsOf(e *client.Execution, step *journal.Invocation) *calls {
 	key := attempt{weak.Make(e), e.ID, e.Attempt, e.FencingNumber, weak.Make(step)}
 	c, exists := attempts.LoadOrStore(key, new(calls))
 	if !exists {

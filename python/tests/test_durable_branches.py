@@ -318,7 +318,6 @@ def test_a_worker_on_uvloop_keeps_the_task_factory_of_its_application(app):
         finally:
             worker.stop()
             await working
-            await asyncio.sleep(0)  # Otherwise uvloop closes before it has finalized the worker's generators.
 
     assert uvloop.run(main()) == [None] and "Execution.sleep_async" in made
 

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from typing import IO, Any
 
@@ -84,7 +84,7 @@ class Decoder:
         return messages
 
 
-async def receive(reader: asyncio.StreamReader) -> AsyncIterator[tuple[Any, ...]]:
+async def receive(reader: asyncio.StreamReader) -> AsyncGenerator[tuple[Any, ...], None]:
     """Yields messages until the other process closes its end."""
     decoder = Decoder()
     with contextlib.suppress(ConnectionError):
@@ -125,8 +125,9 @@ class LeaseProcess:
         self._writer_pid = os.getpid()
         threading.Thread(target=self._write, args=[process.stdin, config], name="carillon-leases", daemon=True).start()
         reader, writer = await asyncio.open_connection(sock=incoming)
+        messages = receive(reader)
         try:
-            async for message in receive(reader):
+            async for message in messages:
                 if message[0] != "exit":
                     handle(message)
                 elif message[1]:
@@ -138,6 +139,7 @@ class LeaseProcess:
             writer.close()
             process.kill()
             process.wait()
+            await messages.aclose()  # uvloop may close before it has finalized the generator.
         if not (self._is_stopping and -process.returncode in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)):  # before it ignored them
             raise RuntimeError(f"the worker's lease process ended unexpectedly, with status {process.returncode}")
 

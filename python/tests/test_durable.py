@@ -381,6 +381,22 @@ def test_a_requeue_can_forget_a_failed_child(app, work):
         job.requeue()
 
 
+def test_the_keys_of_a_child_derive_from_its_key_scope(make_app, proxy, work):
+    app, scopes = make_app(proxy.address), []
+
+    def note_scopes(call):
+        reply = call.forward()
+        scopes.extend(lease["keyScope"] for lease in reply.body.get("claim", reply.body).get("leases", []) if "keyScope" in lease)
+        return reply
+
+    child = app.task(name="child")(lambda: current().run("ship", current().durable_key))
+    parent = app.task(name="parent")(lambda: current().start("child", child.job()).result())
+    proxy.intercept = note_scopes
+    work(app)
+    key = parent.enqueue().result(HANG)
+    assert [key] == ["step:" + hashlib.sha256(f"{scope}\0ship".encode()).hexdigest()[:32] for scope in scopes]
+
+
 def test_once_applies_each_step_once(app, work, cleanup):
     database = cleanup.enter_context(contextlib.closing(sqlite3.connect(":memory:", check_same_thread=False)))
     database.executescript(run(binary(), "outbox", "schema", "--database", "sqlite"))

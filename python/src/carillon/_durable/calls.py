@@ -97,7 +97,7 @@ class FunctionCall:
     step: str
 
     def key(self) -> str:
-        return "step:" + hashlib.sha256(f"{self.journal.execution_id}\0{self.step}".encode()).hexdigest()[:32]
+        return "step:" + hashlib.sha256(f"{self.journal.key_scope}\0{self.step}".encode()).hexdigest()[:32]
 
 
 def enclosing_run(journal: Journal) -> FunctionCall | None:
@@ -180,7 +180,7 @@ class Call:
         """Returns the entry of a sleep, a wait or a new child."""
         request = Request(kind, name)
         try:
-            request.item = {kind: fields()}
+            request.item = {kind: fields(), **({"withKeyScope": True} if kind == "child" else {})}
         except (TypeError, ValueError) as error:
             request.item = error
         with self._in_progress(request):

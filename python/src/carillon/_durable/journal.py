@@ -38,6 +38,8 @@ class Journal:
 
     def __init__(self, lease: Message, interrupted: threading.Event) -> None:
         self.execution_id: str = lease["executionId"]
+        self.key_scope: str = lease.get("keyScope") or self.execution_id
+        """What the idempotency keys of steps are derived from. That of a child survives a restore."""
         self.interrupted = interrupted
         self.threads = Threads()
         self.loops: dict[asyncio.AbstractEventLoop, Branches] = {}

@@ -22,6 +22,7 @@ class Trial {
   readonly repeated: string[] = [];
   writes = 0;
   readonly #calls = new Map<string, number>();
+  readonly #recorded = new Set<string>();
   readonly #finished = new Set<string>();
 
   constructor(
@@ -33,8 +34,12 @@ class Trial {
     const trace: string[] = [];
     this.traces.push(trace);
     this.#intercept(e);
-    const observer = { client, see: (event: string) => trace.push(event), call: (name: string) => this.#call(name) };
-    return perform(this.program, e, observer);
+    return perform(this.program, e, {
+      client,
+      see: (event) => trace.push(event),
+      call: (name) => this.#call(name),
+      isRecorded: (name) => this.#recorded.has(name),
+    });
   }
 
   #call(name: string): number {
@@ -58,6 +63,7 @@ class Trial {
         await client.executions.cancelExecution({ id: e.id });
       }
       const stored = await record(name, entry);
+      this.#recorded.add(name);
       if (stored.entries[0]!.finishOrder > 0) {
         this.#finished.add(name);
       }
@@ -85,7 +91,7 @@ async function runAll(t: TestContext, queue: string, trials: Trial[], forceRepla
     generated.handle((index, e) => trials[index]!.handle(e)),
     child.handle((fails, e) => (fails ? Promise.reject(new NonRetryable("unlucky")) : e.jobId)),
   );
-  t.after(server.work({ queues: [queue], logger: quiet, concurrency: 100 }, handler, { forceReplay }));
+  t.after(server.work({ queues: [queue], logger: quiet, concurrency: 100, lingerMs: 20 }, handler, { forceReplay }));
   const jobs = await Promise.all(trials.map((_, index) => generated.enqueue(client, index, { queue })));
   await server.advance(day / 2);
   await Promise.all(jobs.map(({ id }, index) => trials[index]!.check(id)));

@@ -44,6 +44,7 @@ export interface Observer {
   see(event: string): void;
   /** Is called by each step's function, and returns how often it has been called before. */
   call(name: string): number;
+  isRecorded(name: string): boolean;
 }
 
 export async function perform(program: Program, e: Execution, observer: Observer): Promise<string> {
@@ -86,7 +87,13 @@ async function evaluate(program: Program, e: Execution, observer: Observer): Pro
     case "question": {
       // Only this step sends the signal, so a suspension before it lasts for ever.
       const ask = () => e.run(`ask ${name}`, () => observer.client.signalJob(e.jobId, name, name).then(() => {}));
-      return (await Promise.all([afterOrdinaryWork(program.ordinaryMs, ask), e.wait<string>(name)]))[1]!;
+      const askLate = async () => {
+        for (let tries = 0; tries < 100 && !observer.isRecorded(name); tries++) {
+          await delay(program.ordinaryMs);
+        }
+        return afterOrdinaryWork(program.ordinaryMs, ask);
+      };
+      return (await Promise.all([program.ordinaryMs > 0 ? askLate() : ask(), e.wait<string>(name)]))[1]!;
     }
     case "sequence":
       return `${await part(program.parts[0]!).catch(String)} ${await part(program.parts[1]!)}`;

@@ -10,11 +10,12 @@ export async function withDurableOutcome<T>(e: Delivery, handler: () => T): Prom
     failure = { error };
     throw error;
   } finally {
-    e.scope?.close();
     e.log.isMuted = false;
     const journal = e.forcesReplay ? e.openJournal() : e.journal;
-    if (journal) {
-      await journal.close(failure);
+    const closing = journal?.close(failure);
+    e.scope?.close();
+    if (closing) {
+      await closing;
     } else {
       e.newJournal = undefined;
     }

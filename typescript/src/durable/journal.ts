@@ -127,11 +127,13 @@ export class Journal {
   /** Ends the attempt when the handler has returned or failed. It throws if a durable call has decided on another outcome. */
   async close(failure: { error: unknown } | undefined): Promise<void> {
     const hasReturned = failure === undefined && !this.calls.halted;
+    // The loser of a race may be on its way to a recorded call.
+    const isChecked = this.#delivery.forcesReplay && !this.#delivery.scope?.ordinaryWork().length;
     await this.calls.close();
     this.store.endPoll();
     if (!hasReturned) {
       this.#failures.warnOfRepetitions();
-    } else if (this.#delivery.forcesReplay) {
+    } else if (isChecked) {
       await this.#load(); // The handler may have left out every call.
       this.#replay.checkDeterminism();
     }

@@ -32,9 +32,13 @@ const requestTypes = new Set([
   "TCPCONNECTWRAP",
 ]);
 const minPruneSize = 64;
+/** Versions of Node.js that know this option of a hook then spend nothing on promises. */
+const withoutPromises: object = { trackPromises: false };
 
 /** The ids of the observed requests that have not called back. */
 const openRequests = new Set<number>();
+/** Is enabled by the first request, because it runs after every callback. */
+const requestEnds = createHook({ ...withoutPromises, after: (id) => void openRequests.delete(id) });
 
 /** The operations of one attempt. */
 export class Operations {
@@ -73,6 +77,7 @@ function timerOperation(timer: Timer, origin: Error): Operation {
 function ioOperation(id: number, type: string, resource: object): Operation | undefined {
   if (requestTypes.has(type)) {
     openRequests.add(id);
+    requestEnds.enable();
     return { isPending: () => openRequests.has(id) };
   }
   switch (type) {
@@ -91,7 +96,7 @@ function ioOperation(id: number, type: string, resource: object): Operation | un
 /** Starts observing, for the rest of the process. `current` returns the operations of the handler whose code is running, if any. */
 export function observeOperations(current: () => Operations | undefined): void {
   const hooks = {
-    trackPromises: false, // Versions of Node.js that know this option then spend nothing on promises.
+    ...withoutPromises,
     init(id: number, type: string, _trigger: number, resource: object) {
       const operations = type === "PROMISE" || type === "TickObject" ? undefined : current();
       if (operations === undefined) {
@@ -101,11 +106,6 @@ export function observeOperations(current: () => Operations | undefined): void {
       const operation = type === "Timeout" ? timerOperation(resource as Timer, new Error()) : ioOperation(id, type, resource);
       if (operation) {
         operations.add(operation);
-      }
-    },
-    after(id: number) {
-      if (openRequests.size > 0) {
-        openRequests.delete(id);
       }
     },
   };

@@ -30,15 +30,16 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   if (signal?.aborted || ms <= 0) {
     return Promise.resolve(!signal?.aborted);
   }
-  return new Promise((resolve) => {
-    const timer = setTimeout(end, ms);
-    const stopListening = signal && onAbort(signal, end);
-    function end() {
-      clearTimeout(timer);
-      stopListening?.();
-      resolve(!signal?.aborted);
-    }
-  });
+  let resolve: (hasSlept: boolean) => void;
+  // A timer inside the promise's executor would count as work of the handler that has caused it, and delay its suspension.
+  const timer = setTimeout(end, ms);
+  const stopListening = signal && onAbort(signal, end);
+  function end() {
+    clearTimeout(timer);
+    stopListening?.();
+    resolve(!signal?.aborted);
+  }
+  return new Promise((fulfil) => (resolve = fulfil));
 }
 
 /** Less than the 60 s after which common proxies close a quiet connection. */

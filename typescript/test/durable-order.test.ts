@@ -12,7 +12,8 @@ import { isMessage } from "@bufbuild/protobuf";
 import type { Interceptor } from "@connectrpc/connect";
 import { connect, isolate, type Execution, type Middleware } from "@carillon-scheduler/client/node";
 import { ExecutionState, RecordJournalRequestSchema } from "@carillon-scheduler/client/v1";
-import { chatty } from "./durable-handlers.js";
+import { sleep } from "../src/time.js";
+import handlers, { chatty } from "./durable-handlers.js";
 import { client, day, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, resultNow, routesOf, server } from "./durable-jobs.js";
 import { square } from "./durable-jobs.js";
 import { eventually } from "./server.js";
@@ -181,6 +182,28 @@ test("the timers of middleware, of steps and of connection pools do not prevent 
   assert.equal((await job.execution()).suspension?.name, "answer");
 });
 
+test("a background loop that a handler has started delays its suspension by at most a minute", async (t) => {
+  const now = performance.now.bind(performance);
+  let skippedMs = 0;
+  t.mock.method(performance, "now", () => now() + skippedMs);
+  const stop = new AbortController();
+  t.after(() => stop.abort());
+  const job = await launchWith(t, connect(server.address), (e) => {
+    void repeat(Infinity, () => delay(10, 0, stop)).catch(() => {});
+    return e.wait("answer");
+  });
+  const isSuspended = async () => ((skippedMs += 10_000), (await job.execution()).suspension !== undefined);
+  await eventually(isSuspended, () => "the job waits", day); // This limit is on the same clock.
+  assert.ok(skippedMs >= 60_000);
+});
+
+test("the library's own delays do not count as a handler's timers", async (t) => {
+  const stop = new AbortController();
+  t.after(() => stop.abort());
+  const job = await launch(t, routesOf((e) => (void sleep(day, stop.signal), e.wait("answer"))));
+  assert.equal((await job.execution()).suspension?.name, "answer");
+});
+
 test("finally and catch run no steps because of a suspension", async (t) => {
   const ran: string[] = [];
   const job = await launch(t, routesOf(async (e) => {
@@ -233,7 +256,7 @@ test("an entry that new code no longer requests blocks nothing", async (t) => {
 
 for (const mode of ["worker", "process"] as const) {
   test(`a replay in a ${mode} does not repeat log lines`, async (t) => {
-    const handler = mode === "worker" ? (await import("./durable-handlers.js")).default : isolate(handlersUrl);
+    const handler = mode === "worker" ? handlers : isolate(handlersUrl);
     const job = await launch(t, handler, chatty, { captureLogs: true });
     await server.advance(3 * day);
     await resultNow(job);

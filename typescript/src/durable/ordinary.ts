@@ -64,11 +64,10 @@ export class Operations {
 
 /** Only a timer that settles a promise counts. Others, such as a connection pool's idle timer, continue no branch of the handler. */
 function timerOperation(timer: Timer, origin: Error): Operation {
-  const ms = timer._idleTimeout;
   const isInExecutor = () => /\(node:timers:.*\n.*\n\s+at new Promise |node:timers\/promises/.test(String(origin.stack));
   const callsResolver = () => String(timer._onTimeout) === "function () { [native code] }" && (timer._onTimeout as () => void).name === "";
   return {
-    timer: { ms, endsAt: performance.now() + ms },
+    timerMs: timer._idleTimeout,
     isPending: () => !timer._destroyed,
     isAwaitable: () => timer.hasRef() && (callsResolver() || isInExecutor()),
   };

@@ -41,8 +41,8 @@ export interface RunningStep {
 
 /** An asynchronous operation that a handler has started outside its steps. */
 export interface OrdinaryWork {
-  /** Set for a timer. `endsAt` is on the clock of performance.now. */
-  timer?: { ms: number; endsAt: number };
+  /** The length of a timer. */
+  timerMs?: number;
 }
 
 /** The asynchronous context of one attempt's handler. */

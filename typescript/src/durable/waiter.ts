@@ -66,16 +66,16 @@ export class Waiter {
   /** Reports whether a branch is in a timer or in I/O outside a step. It fails the attempt if that is a long timer. */
   waitsForOrdinaryWork(beside: string): boolean {
     const work = this.delivery.scope?.ordinaryWork() ?? [];
-    const limitAt = this.#progressAt + maxOrdinaryMs;
-    const timer = work.find(({ timer }) => timer && timer.endsAt > limitAt)?.timer;
-    if (timer) {
+    const ms = work.find(({ timerMs = 0 }) => timerMs > maxOrdinaryMs)?.timerMs;
+    if (ms !== undefined) {
       this.calls.refuse(
-        `an ordinary timer of ${timer.ms} ms is running while the handler waits for "${beside}", and it would start again in each ` +
-          `attempt; use execution.sleep("timeout", ${timer.ms}) or the option timeoutMs instead, or clear the timer first`,
+        `an ordinary timer of ${ms} ms is running while the handler waits for "${beside}", and it would start again in each ` +
+          `attempt; use execution.sleep("timeout", ${ms}) or the option timeoutMs instead, or clear the timer first`,
       );
       return true;
     }
-    const waits = work.length > 0 && performance.now() < limitAt;
+    // Work that goes on for longer is probably a library's background loop, which the handler has happened to start.
+    const waits = work.length > 0 && performance.now() < this.#progressAt + maxOrdinaryMs;
     if (waits) {
       this.wakeIn(ordinaryCheckMs);
     }

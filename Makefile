@@ -162,8 +162,9 @@ drill-partitions: test-binary build-ts ## Cut links between nodes in network nam
 drill-applications: test-binary build-ts ## Deploy the Django and Node examples on three nodes, with faults (needs what test-examples does)
 	$(GO_TEST) -tags sdks,applications -v -run '^TestApplicationDrill' ./integration/sdk
 
+ORDERS_PER_FAULT ?= 125
 drill-orders: test-binary build-example-node ## Run 1,000 orders through the examples' durable steps, with kills, a split and a deploy (needs what test-examples does)
-	$(GO_TEST) -tags sdks,applications -v -run '^TestOrderDrill' ./integration/sdk
+	$(GO_TEST) -tags sdks,applications -v -run '^TestOrderDrill' ./integration/sdk -orders-per-fault $(ORDERS_PER_FAULT)
 
 cases: ## Run all Go tests at full size and with fresh seeds
 	$(MAKE) -j1 --keep-going cases-pure cases-real-time

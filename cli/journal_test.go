@@ -124,12 +124,14 @@ func TestAJournalShowsPoliciesFailuresAndTheCancellation(t *testing.T) {
 	s.expectLines("executions journal "+id,
 		`charge run done 2 of 4 [\d.]+\S*s .* backoff 1m to 1h, timeout 30s 7 \*net.AddrError: address bank: no route`,
 		`ship run retrying 1 of 4 \S+ \S+ - \S+Z backoff 1m to 1h, timeout 30s - .*no van…`)
-	s.prints("", "executions journal -o json "+id, exit.OK, `"maxAttempts": 4`, `"timeout": "30s"`, `"failures": 1`, `"runTime"`, `"errorType"`)
+	s.prints("", "executions journal -o json "+id, exit.OK,
+		`"maxAttempts": 4`, `"timeout": "30s"`, `"failures": 1`, `"runTime"`, `"errorType"`)
 	s.prints("", "jobs explain order-42", exit.OK, `step-retry: .* retries its step "ship" at .*, after attempt 1 of 4`)
 
 	s.must("executions", "cancel", id)
 	s.Advance(time.Second)
-	s.expectLines("executions journal "+id, `- cancellation done - - \S+ \S+ \S+Z - - -`, "refund run failed 1 of 4 .* not retryable; .*account closed")
+	s.expectLines("executions journal "+id, `- cancellation done - - \S+ \S+ \S+Z - - -`,
+		"refund run failed 1 of 4 .* not retryable; .*account closed")
 	s.prints("", "jobs explain order-42", exit.OK, "cancelled: .*ran to its end", `step-failed: .*"refund"`)
 }
 

@@ -15,7 +15,8 @@ import (
 // failedCall returns a journal item for a failed call of a step that may be called three times. more is added to the failure.
 func failedCall(name string, attempt int, more string) string {
 	const policy = `{"maxAttempts":3,"initialBackoff":"60s","maxBackoff":"3600s","timeout":"30s"}`
-	return fmt.Sprintf(`"name":%q,"failure":{"attempt":%d,"error":"card 4242","errorType":"Declined","policy":%s%s}`, name, attempt, policy, more)
+	const item = `"name":%q,"failure":{"attempt":%d,"error":"card 4242","errorType":"Declined","policy":%s%s}`
+	return fmt.Sprintf(item, name, attempt, policy, more)
 }
 
 // explainedAs compares the reasons of the job "j", and returns its messages and commands.
@@ -40,7 +41,8 @@ func TestAStepIsExplainedFromItsFirstFailureToItsLast(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j"})
 	s.recordEntries(lease, failedCall("ship", 1, `,"timedOut":true`))
-	shows(t, s.explainedAs("RUNNING STEP_RETRY"), `retries its step "ship" at 2026-01-01T00:01:00Z, after attempt 1 of 3. That attempt timed out.`,
+	shows(t, s.explainedAs("RUNNING STEP_RETRY"),
+		`retries its step "ship" at 2026-01-01T00:01:00Z, after attempt 1 of 3. That attempt timed out.`,
 		"Its policy: backoff 1m to 1h, timeout 30s. <carillon executions journal "+lease.ExecutionId)
 	must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"ship"}}))
 	s.explainedAs("STEP_RETRY")
@@ -49,7 +51,8 @@ func TestAStepIsExplainedFromItsFirstFailureToItsLast(t *testing.T) {
 	lease = s.wantLeases(1)[0]
 	shows(t, s.explainedAs("RUNNING STEP_RETRY"), `has been due to retry its step "ship" since 2026-01-01T00:01:00Z`)
 	s.recordEntries(lease, failedCall("ship", 2, `,"nonRetryable":true`))
-	shows(t, s.explainedAs("RUNNING STEP_FAILED"), `failure of its step "ship" at 2026-01-01T00:01:00Z, after attempt 2 of 3. The error was not retryable.`)
+	shows(t, s.explainedAs("RUNNING STEP_FAILED"),
+		`failure of its step "ship" at 2026-01-01T00:01:00Z, after attempt 2 of 3. The error was not retryable.`)
 	must(s.finish(lease, &carillonv1.Succeeded{}))
 	s.explainedAs("SUCCEEDED STEP_FAILED")
 }

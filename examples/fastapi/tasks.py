@@ -1,3 +1,5 @@
+import asyncio
+
 from sqlalchemy.ext.asyncio import AsyncSession
 
 import carillon
@@ -16,17 +18,57 @@ async def create_invoice(order_id: str, cents: int) -> None:
 
 
 @app.task(name="fulfil")
-async def fulfil(order: str, items: list[str]) -> int:
+async def fulfil(order: str, items: list[str], approval_seconds: int = 86400) -> int:
     """Runs from the top after every wait or crash, and skips the steps that it has recorded. Returns the last ledger entry."""
+    try:
+        return await sell(order, items, approval_seconds)
+    except carillon.Cancelled:
+        # This may have interrupted the charge or a refund, so a refund returns whatever was paid, and happens once for an order.
+        return await with_policy().run_async("cleanup", book, order, "refund")
+
+
+async def sell(order: str, items: list[str], approval_seconds: int) -> int:
     job = carillon.current()
-    await job.run_async("charge", book, order, "charge")
-    if not await job.wait_async("approved", timeout=86400):
-        return await job.run_async("refund", book, order, "refund")
+    await step(order, "charge")
+    if not await is_approved(approval_seconds):
+        return await step(order, "refund")
+    try:
+        await with_policy().run_async("reserve", reserve, order, items)
+    except carillon.StepFailed:
+        return await step(order, "refund")
     parcels = [await job.start_async(f"parcel {i}", ship.job(order, item)) for i, item in enumerate(items)]
     if any(isinstance(outcome, carillon.JobFailed) for outcome in await job.gather_async(parcels)):
-        return await job.run_async("refund", book, order, "refund")
+        return await step(order, "refund")
     await job.sleep_async("return period", 10)  # weeks in a real shop
-    return await job.run_async("settle", book, order, "settle")
+    return await step(order, "settle")
+
+
+async def is_approved(seconds: int) -> bool:
+    """Races a signal against a timer. Every replay has the same winner."""
+    job = carillon.current()
+    answer = asyncio.create_task(job.wait_async("approved"))
+    timer = asyncio.create_task(job.sleep_async("approval period", seconds))
+    try:
+        done, _ = await asyncio.wait([answer, timer], return_when=asyncio.FIRST_COMPLETED)
+        return bool(done.pop().result())
+    finally:
+        answer.cancel()
+        timer.cancel()
+
+
+def with_policy() -> carillon.StepRunner:
+    """Retries a step on its own, and records its final failure."""
+    return carillon.current().with_policy(max_attempts=5, timeout=60)
+
+
+async def step(order: str, action: str) -> int:
+    return await with_policy().run_async(action, book, order, action)
+
+
+async def reserve(order: str, items: list[str]) -> int:
+    if "unicorn" in items:
+        raise carillon.NonRetryable("unicorns are sold out")
+    return await book(order, "reserve")
 
 
 @app.task(name="ship", retry=carillon.Retry(max_attempts=15))
@@ -42,5 +84,6 @@ async def book(order: str, action: str) -> int:
         await session.flush()
         return entry.id
 
+    key = f"refund/{order}" if action == "refund" else None  # two steps can make it
     async with Session.begin() as session:
-        return await carillon.outbox.once_async(session, insert, strict=True)
+        return await carillon.outbox.once_async(session, insert, key=key, strict=True)

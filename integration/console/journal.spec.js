@@ -50,7 +50,7 @@ test("a waiting order is approved", async ({ page, open, api, createJob, work, r
   expect(atob((await record(await work(), approval)).result)).toBe(`{"by":"Ada"}`);
 });
 
-test("the timeline shows each step's attempts, duration and error", async ({ page, open, api, createJob, work, record, item, checkPage }) => {
+test("the timeline shows attempts, durations and errors", async ({ page, open, api, createJob, work, record, item, checkPage }) => {
   await createJob({ id: "order-43" });
   const lease = await work();
   const declined = { errorType: "GatewayError", error: "502 Bad Gateway from payments.example.com", retryAfter: "0s", policy };
@@ -58,7 +58,7 @@ test("the timeline shows each step's attempts, duration and error", async ({ pag
   await record(lease, { name: "charge", run: { resultJson: `{"payment":"pay_123","cents":4999}`, runTime: "0.34s", policy } });
   await record(lease, { name: "reserve", run: { resultJson: "17", runTime: "1.5s" } });
   const unbroken = "https://carrier.example.com/" + "x".repeat(200);
-  const refusal = { attempt: 1, nonRetryable: true, errorType: MARKUP, error: `no delivery to this address: ${unbroken}`, runTime: "0.08s", policy };
+  const refusal = { attempt: 1, nonRetryable: true, errorType: MARKUP, error: `no delivery: ${unbroken}`, runTime: "0.08s", policy };
   await record(lease, { name: "label-" + "y".repeat(120), failure: refusal });
   await record(lease, { name: "refund", failure: { attempt: 1, timedOut: true, error: "no response", runTime: "30s", policy } });
   await record(lease, { name: "notify", child: { queue: "nobody" } });
@@ -67,10 +67,12 @@ test("the timeline shows each step's attempts, duration and error", async ({ pag
   // The worker still has its lease.
   await open("execution", { id: lease.executionId });
   await expect(page.locator(".explanation")).toContainText([`is waiting for the signal "address changed"`, `retries its step "refund"`]);
-  await expect(item("charge")).toContainText(/Done.*with retries.*attempts: 2 of 3.*the latest attempt took 340 ms.*Attempt 1: Gateway.*pay_123/s);
+  await expect(item("charge")).toContainText(/Done.*with retries.*attempts: 2 of 3.*the latest attempt took 340 ms/s);
+  await expect(item("charge").locator("pre")).toContainText(["Attempt 1: GatewayError: 502", "pay_123"]);
   await expect(item("reserve")).toContainText("1.5 s");
   await expect(item("label-" + "y".repeat(120))).toContainText(/Failed.*80 ms.*not retryable.*onerror.*no delivery/s);
-  await expect(item("refund")).toContainText(/Retrying.*attempt 1 timed out.*backoff 10 min to 1 h, timeout 30 s.*next attempt at.*no response/s);
+  await expect(item("refund")).toContainText(/Retrying.*attempt 1 timed out.*backoff 10 min to 1 h, timeout 30 s/s);
+  await expect(item("refund")).toContainText(/next attempt at.*no response/s);
   await expect(item("answer")).toContainText(/Pending.*for signal address changed.*times out at/s);
   await expect(page.locator(".journal > .awaited strong")).toHaveText(["refund", "notify", "answer"]);
   await expect(page.getByLabel("Signal name")).toHaveValue("address changed");
@@ -82,7 +84,10 @@ test("the timeline shows each step's attempts, duration and error", async ({ pag
   await expect(page.getByRole("heading", { level: 1 })).toContainText("Retrying a step");
   await expect(item("answer")).toContainText("Not awaited");
   const clipped = await page.locator(".journal, .journal *").evaluateAll((elements) =>
-    elements.filter((e) => e.getBoundingClientRect().right > 390 || e.scrollWidth > Math.max(e.clientWidth, e.getBoundingClientRect().width) + 1),
+    elements.filter((element) => {
+      const { right, width } = element.getBoundingClientRect();
+      return right > 390 || element.scrollWidth > width + 1;
+    }),
   );
   expect(clipped, "the parts of the timeline that do not fit a phone's screen").toHaveLength(0);
 });
@@ -108,7 +113,8 @@ test("a step's error is protected like a payload", async ({ page, open, createJo
 });
 
 test("a cancelled order cleans up until that is skipped", async ({ page, open, api, createJob, work, record, item, checkPage }) => {
-  const suspend = ({ executionId: id, leaseToken }, name) => api("WorkerService/CompleteExecution", { id, leaseToken, snoozed: { awaits: [name] } });
+  const suspend = ({ executionId: id, leaseToken }, name) =>
+    api("WorkerService/CompleteExecution", { id, leaseToken, snoozed: { awaits: [name] } });
   const heading = page.getByRole("heading", { level: 1 });
   await createJob({ id: "order-45", cleanupTimeout: "3600s" });
   let lease = await work();

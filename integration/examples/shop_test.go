@@ -87,13 +87,14 @@ func (s shop) carillon(args ...string) string {
 
 // fulfil runs the README's commands, and follows the order until it is shipped. TestOrderDrill in integration/sdk covers the rest.
 func (s shop) fulfil(db *sql.DB) {
-	s.carillon("jobs", "create", "--id", "order-a1", "--header", "handler=fulfil", "--payload-json", `{"order":"a1","items":["book","pen"]}`)
+	s.carillon("jobs", "create", "--id", "order-a1", "--header", "handler=fulfil", "--cleanup-timeout", "1h",
+		"--payload-json", `{"order":"a1","items":["book","pen"]}`)
 	s.await("the order waited for approval", func() bool { return strings.Contains(s.carillon("jobs", "explain", "order-a1"), "approved") })
 	s.carillon("jobs", "signal", "order-a1", "approved", "--payload-json", "true")
 	s.await("the order was charged and shipped once", func() bool {
 		var actions string
 		err := db.QueryRow("SELECT string_agg(action, ', ' ORDER BY action) FROM ledger WHERE action <> 'settle'").Scan(&actions)
-		return err == nil && actions == "charge, ship book, ship pen"
+		return err == nil && actions == "charge, reserve, ship book, ship pen"
 	})
 }
 

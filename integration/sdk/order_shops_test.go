@@ -11,10 +11,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // orderShops are the examples that have the task "fulfil". The drill wraps their function book, so that it posts a booking to
-// $DRILL_URL after its commit. Version 2 adds the durable step "notify" before the wait.
+// $DRILL_URL after its commit, and fails if the response does. Version 2 adds the durable step "notify" before the wait.
 var orderShops = []application{{
 	name:    "go",
 	install: "true",
@@ -27,24 +28,31 @@ var orderShops = []application{{
 		return 0, err
 	}
 	res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		return 0, errors.New(res.Status)
+	}
 	return strconv.Atoi(`},
 	},
-	upgrade: []edit{{"fulfilment.go", "approved, _, err :=", `if _, err := step("notify"); err != nil { return 0, err }; approved, _, err :=`}},
+	upgrade: []edit{{"fulfilment.go", "approved, err :=", `if _, err := f.step(ctx, e, p, "notify"); err != nil {
+		return 0, err
+	}
+	approved, err :=`}},
 }, {
 	name:    "node",
 	install: `ln -s "$REPOSITORY/examples/node/node_modules" .`,
 	build:   "npm run --silent build -- --noCheck",
 	instrument: []edit{{"fulfilment.ts", "async function book(", `async function book(job: Execution, order: string, action: string) {
   const id = await commit(job, order, action);
-  await fetch(process.env.DRILL_URL!, { method: "POST", body: JSON.stringify({ order, action, attempt: job.attempt }) });
+  const response = await fetch(process.env.DRILL_URL!, { method: "POST", body: JSON.stringify({ order, action, attempt: job.attempt }) });
+  if (!response.ok) throw new Error(response.statusText);
   return id;
 }
 async function commit(`}},
-	upgrade: []edit{{"fulfilment.ts", "if (!(await job.wait(", `await job.run("notify", () => book(job, order, "notify")); if (!(await job.wait(`}},
+	upgrade: []edit{{"fulfilment.ts", "const approved =", `await step(job, order, "notify"); const approved =`}},
 }, {
 	name:    "fastapi",
 	install: `ln -s "$REPOSITORY/python/src" packages`,
-	instrument: []edit{{"tasks.py", "async def book(", `import asyncio, json, os, urllib.request
+	instrument: []edit{{"tasks.py", "async def book(", `import json, os, urllib.request
 
 async def book(order, action):
     id = await commit(order, action)
@@ -53,8 +61,8 @@ async def book(order, action):
     return id
 
 async def commit(`}},
-	upgrade: []edit{{"tasks.py", "if not await job.wait_async(", `await job.run_async("notify", book, order, "notify")
-    if not await job.wait_async(`}},
+	upgrade: []edit{{"tasks.py", "if not await is_approved(", `await step(order, "notify")
+    if not await is_approved(`}},
 }}
 
 // effect is what an order should have once in the ledger. Action is a durable step's name, or "ship ITEM" for a child.
@@ -66,6 +74,9 @@ type booking struct {
 	Attempt uint32
 	shop    string
 	version int
+	time    time.Time
+	// hasFailed is set if the drill made the call fail after its commit.
+	hasFailed bool
 }
 
 // bookingLog collects the bookings of all workers.
@@ -111,14 +122,21 @@ type shopWorker struct {
 	paused atomic.Int32
 }
 
-func (l *bookingLog) startWorker(v version, shop string, number int) *shopWorker {
+// startWorker calls react before it logs a booking of the worker. The booking fails unless react returns true.
+func (l *bookingLog) startWorker(v version, shop string, number int, react func(booking) bool) *shopWorker {
 	w := &shopWorker{}
-	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		b := booking{shop: shop, version: number}
+	hook := httptest.NewServer(http.HandlerFunc(func(res http.ResponseWriter, r *http.Request) {
+		b := booking{shop: shop, version: number, time: time.Now()}
 		if json.NewDecoder(r.Body).Decode(&b) != nil {
 			panic(http.ErrAbortHandler) // the worker was killed
 		}
-		if resumed := l.add(b); !isClosed(resumed) && !strings.HasPrefix(b.Action, "ship ") {
+		b.hasFailed = !react(b)
+		resumed := l.add(b)
+		if b.hasFailed {
+			res.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		if !isClosed(resumed) && !strings.HasPrefix(b.Action, "ship ") {
 			w.paused.Add(1)
 			defer w.paused.Add(-1)
 			select {

@@ -41,7 +41,8 @@ func (in *Input) failedSteps(e *storagev1.Execution) []finding {
 }
 
 // explainSteps returns a finding for each of the latest steps. It starts with what describe returns, and adds the step's policy.
-func explainSteps(e *storagev1.Execution, steps []*storagev1.JournalEntry, describe func(*storagev1.JournalEntry) finding) (found []finding) {
+func explainSteps(e *storagev1.Execution, steps []*storagev1.JournalEntry, describe func(*storagev1.JournalEntry) finding) []finding {
+	var found []finding
 	omitted := max(len(steps)-maxNames, 0)
 	for _, step := range steps[omitted:] {
 		f := describe(step)
@@ -85,8 +86,9 @@ func cleaningUp(e *storagev1.Execution) []finding {
 	if e.Cleanup == nil || e.CancelRequested {
 		return nil
 	}
-	f := note(v1.Reason_REASON_CLEANING_UP, "%s was cancelled, and its handler may clean up until %s.", runName(e), timeText(e.Cleanup.DeadlineMs))
-	return []finding{f.until(e.Cleanup.DeadlineMs).fix("End it without the cleanup", command("executions cancel --skip-cleanup", fsm.ExecutionID(e)))}
+	endMS := e.Cleanup.DeadlineMs
+	f := note(v1.Reason_REASON_CLEANING_UP, "%s was cancelled, and its handler may clean up until %s.", runName(e), timeText(endMS))
+	return []finding{f.until(endMS).fix("End it without the cleanup", command("executions cancel --skip-cleanup", fsm.ExecutionID(e)))}
 }
 
 // cleanupOutcome returns a sentence to append for a cancelled execution, or "" if it had no cleanup.

@@ -232,11 +232,17 @@ func TestAHandlerCanUndoAFirstStepThatWasRunningWhenItWasCancelled(t *testing.T)
 	r.write(e, durableRun("charge", "paid"), "done")
 	r.report(e, "failed", 0)
 	r.leaseCleanup()
+}
 
-	r, e = startOrder(t, withCleanupTimeout)
+func TestACleanupThatHasRecordedNothingGetsOnlyThePolicysAttempts(t *testing.T) {
+	r, e := startOrder(t, func(c *storagev1.CreateJob) {
+		c.Template.CleanupTimeoutMs, c.Template.Retry = bound.DayMS, &storagev1.RetryPolicy{MaxAttempts: 2}
+	})
 	r.cancelByID(ExecutionID(e))
-	r.report(e, "failed", 0) // without having recorded anything
-	r.expectEnd(ExecutionID(e), "cancelled", "")
+	r.now += bound.HourMS // the worker has crashed between the effect of the first step and its recording
+	e = r.leaseCleanup()
+	r.report(e, "failed", 0)
+	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
 func TestTheCancellationFitsIntoAFullJournal(t *testing.T) {

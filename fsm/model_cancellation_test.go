@@ -48,11 +48,12 @@ func (m *modelTest) forceCancel(e *modelExecution) {
 
 // retryCleanup is retry for an execution that is cleaning up.
 func (m *modelTest) retryCleanup(e *modelExecution, delay int64) {
-	if len(m.journalOf(e).entries) == 1 || e.maxLost > 0 && e.lost >= e.maxLost {
+	isSpent := e.attempt-e.base >= e.lease.maxAttempts
+	if isSpent && len(m.journalOf(e).entries) == 1 || e.maxLost > 0 && e.lost >= e.maxLost {
 		e.state = "cancelled"
 		return
 	}
-	if e.attempt-e.base >= e.lease.maxAttempts {
+	if isSpent {
 		delay = max(delay, 1000)
 	}
 	m.reached["cleanup retried"]++

@@ -117,7 +117,7 @@ func (in *entry) taskStepped(state *storagev1.Task) {
 	for _, id := range t.executions {
 		switch x := in.s.executions[id]; {
 		case in.s.jobs[id.JobID].changed >= t.started:
-		case x == nil || x.ended == 0 && !x.cancelRequested || x.leasedIn > t.started:
+		case x == nil || x.ended == 0 && !x.cancelRequested || x.leasedIn > t.started && !in.c.model.isCleaningUp(id):
 			in.c.fail("B2: shard %d: task %s has finished, and did not stop %s: %+v", in.shard, t.Id, id, x)
 		default:
 			in.c.count(BulkCancelled)

@@ -21,8 +21,10 @@ type journalModel struct {
 	awaits []string
 	// suspendedBy is the log entry that suspended it, or nil if it is not suspended.
 	suspendedBy *entry
-	// retriedIn is the number of the latest entry in which an operator retried it.
+	// retriedIn is the number of the latest entry in which an operator retried it, or requeued one of its children.
 	retriedIn int
+	// isCancelled is set once its handler has been asked to stop or to clean up.
+	isCancelled bool
 }
 
 // journalOf returns the record of a one-shot job's execution, which stays the same if the job is rescheduled.
@@ -71,6 +73,7 @@ func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
 			j := in.journal(fsm.ExecutionID(e))
 			j.lease = e.CloneVT()
 			in.checkJournal(j)
+			in.checkCleanupLease(j)
 		}
 	}
 }
@@ -197,13 +200,15 @@ func (in *entry) checkJournal(j *journalModel) {
 
 // journalEvent follows the suspensions of durable jobs.
 func (in *entry) journalEvent(ev *storagev1.Event) {
-	if ev.Type == storagev1.EventType_EVENT_TYPE_DEAD && ev.Reason == "restored" && strings.HasPrefix(ev.JobId, "{"+durablePrefix) {
-		in.c.model.restoredChildren = append(in.c.model.restoredChildren, identityOf(ev))
-	}
+	in.childEvent(ev)
 	if !strings.HasPrefix(ev.JobId, durablePrefix) {
 		return
 	}
-	switch j := in.c.model.journalOf(identityOf(ev)); ev.Type {
+	j := in.c.model.journalOf(identityOf(ev))
+	in.cleanupEvent(j, ev)
+	switch ev.Type {
+	case storagev1.EventType_EVENT_TYPE_REQUEUED:
+		in.requeued(j)
 	case storagev1.EventType_EVENT_TYPE_SNOOZED:
 		if ev.Reason == "suspended" {
 			j.suspendedBy = in

@@ -30,11 +30,18 @@ func (w *crew) operateJournals() {
 	for _, id := range c.model.restoredChildren {
 		w.send(c.shardOf(id.Tenant, id.JobID), &storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{id.String()}}}, ignore)
 	}
-	if c.model.restoredChildren = nil; !c.busy || w.waiting > maxWaiting || !c.atLevel(fsm.JournalLevel) {
+	failed := c.model.failedChildren
+	c.model.restoredChildren, c.model.failedChildren = nil, nil
+	if !c.busy || w.waiting > maxWaiting || !c.atLevel(fsm.JournalLevel) {
 		return
+	}
+	for _, id := range failed {
+		requeue := &storagev1.RequeueDead{ExecutionIds: []string{id.String()}}
+		w.send(c.shardOf(id.Tenant, id.JobID), &storagev1.Command{RequeueDead: requeue}, ignore)
 	}
 	item := w.dueSoon(oneOf(c, tenants[:]...), durablePrefix)
 	item.Template.Retry.MaxAttempts = 4
+	w.planCancellation(item)
 	w.createAll(item)
 	c.after(c.between(10*millisecond, 300*millisecond), func() {
 		shard := c.shardOf(item.Tenant, item.JobId)
@@ -64,9 +71,14 @@ func (w *crew) signal(id fsm.Identity, name string) {
 
 // stages returns the calls of the durable handler. Those of one stage are concurrent, and must all finish before the next.
 func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
+	if e.Cleanup != nil {
+		return w.cleanupStages()
+	}
 	const wait = storagev1.JournalKind_JOURNAL_KIND_WAIT
 	child := func(name string) *storagev1.JournalWrite {
-		return &storagev1.JournalWrite{Name: name, Kind: storagev1.JournalKind_JOURNAL_KIND_CHILD, Child: w.dueSoon("", "")}
+		definition := w.dueSoon("", "")
+		definition.Template.Retry.MaxAttempts = 1 // so that some fail, and are requeued
+		return &storagev1.JournalWrite{Name: name, Kind: storagev1.JournalKind_JOURNAL_KIND_CHILD, Child: definition}
 	}
 	stages := [][]*storagev1.JournalWrite{{
 		{Name: "charge", Kind: storagev1.JournalKind_JOURNAL_KIND_RUN, Value: strconv.AppendUint(nil, e.Fencing, 10)},

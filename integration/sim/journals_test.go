@@ -4,7 +4,7 @@ import "testing"
 
 var journalKinds = []Kind{
 	durableJobSucceeded, signalledEarly, waitTimedOut, waitsFinishedTogether, functionFailed, childrenGathered, suspensionCrossedSplit,
-	suspensionCrossedElection,
+	suspensionCrossedElection, cleanedUp, childRejoined,
 }
 
 func TestDurableStepsSurviveFaults(t *testing.T) {

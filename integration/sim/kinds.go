@@ -136,6 +136,8 @@ const (
 	waitTimedOut
 	waitsFinishedTogether
 	functionFailed
+	cleanedUp
+	childRejoined
 	childrenGathered
 	suspensionCrossedSplit
 	suspensionCrossedElection
@@ -183,7 +185,8 @@ func (k Kind) String() string {
 		"timers leased by a pick", "timers leased under a limit", "postponed spills", "jobs that the stopped clock kept from being missed",
 		"spills from a full due set", "takeovers during a postponed spill", "splits during a postponed spill", "levels raised with a backlog",
 		"durable jobs succeeded", "signals before the first attempt", "waits timed out", "sleeps and waits finished together",
-		"functions that failed permanently", "parents resumed by their children",
+		"functions that failed permanently", "cleanups after a cancellation", "failures of children undone by a requeue",
+		"parents resumed by their children",
 		"suspensions across a split", "suspensions across an election",
 	}[k]
 }

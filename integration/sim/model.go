@@ -32,6 +32,8 @@ type model struct {
 	// journals are not kept by shard either. restoredChildren are dead letters that the operator has yet to purge.
 	journals         map[fsm.Identity]*journalModel
 	restoredChildren []fsm.Identity
+	// failedChildren are other dead letters, which it requeues.
+	failedChildren []fsm.Identity
 }
 
 type acceptedJob struct {

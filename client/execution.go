@@ -109,6 +109,8 @@ type Execution struct {
 	log *capture.Log
 	// hasJournal is whether there were entries when the attempt began.
 	hasJournal bool
+	// keyScope is what the keys of durable steps derive from.
+	keyScope string
 	// isOrdered is whether the server has reached orderedLevel, and isReplay whether the lease has a receivedOrder.
 	isOrdered, isReplay              bool
 	uncountedAttempts, receivedOrder uint32
@@ -143,6 +145,7 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
 		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease), hasJournal: l.GetHasJournal(),
+		keyScope:  cmp.Or(l.GetKeyScope(), l.GetExecutionId()),
 		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedAt: now,
 		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(),
 	}

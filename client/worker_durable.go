@@ -25,7 +25,7 @@ func (s handlerScope) Attempt() *journal.Attempt {
 	defer e.mu.Unlock()
 	if e.journal == nil {
 		e.journal = journal.NewAttempt(s, journal.Lease{
-			ExecutionID: e.id, IsOrdered: e.isOrdered, ReceivedOrder: e.receivedOrder, Start: e.receivedAt, Deadline: e.attemptDeadline,
+			KeyScope: e.keyScope, IsOrdered: e.isOrdered, ReceivedOrder: e.receivedOrder, Start: e.receivedAt, Deadline: e.attemptDeadline,
 		})
 		if e.hasReturned {
 			e.journal.Close()

@@ -83,7 +83,8 @@ func start[R any](ctx context.Context, name, contentType string, build func() (c
 		if job.IdempotencyKey != "" || !job.CreateBefore.IsZero() {
 			return nil, errors.New("a child is identified by its name, so it cannot have IdempotencyKey or CreateBefore")
 		}
-		return &carillonv1.RecordJournalItem{Entry: &carillonv1.RecordJournalItem_Child{Child: jobtrace.With(ctx, job.Spec())}}, nil
+		child := &carillonv1.RecordJournalItem_Child{Child: jobtrace.With(ctx, job.Spec())}
+		return &carillonv1.RecordJournalItem{Entry: child, WithKeyScope: true}, nil
 	})
 	if err != nil {
 		return child, err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/idhash"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -206,6 +207,15 @@ func childrenInOneSlot(s scene) {
 	s.awaitScript("uncaught", "DEAD after 1 SNOOZED, 2 FAILED_FINAL", "broken")
 	slow := s.journal(s.execution("first"))[0].GetChildJobId()
 	await(s.t, "the unfinished child is cancelled", func() bool { return strings.HasPrefix(record(s.execution(slow)), "CANCELLED") })
+}
+
+// childKeys checks that a child's keys derive from what a restore keeps: its parent's execution id and its name.
+func childKeys(s scene) {
+	s.createScript("job", doStart("ship", doRun("label", action{Do: "key"})), action{Do: "result"})
+	s.startWorker(1)
+	scope := idhash.Derive("child-key-scope", s.execution("job").GetId(), "ship", "0")
+	key := sha256.Sum256([]byte(scope + "\x00label"))
+	s.awaitScript("job", succeededAfter(1, "SNOOZED"), fmt.Sprintf("step:%x", key[:16]))
 }
 
 func lostJournalResponses(s scene) {

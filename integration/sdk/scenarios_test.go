@@ -57,6 +57,7 @@ var scenarios = []struct {
 	{"durable step with a stale lease", recordingWithAStaleLease},
 	{"durable steps with lost responses", lostJournalResponses},
 	{"durable steps that fail", failingSteps},
+	{"durable steps of a child have stable keys", childKeys},
 	{"durable waits", signalsAndTimeouts},
 	{"durable sleep that new code swallows", addedStepAndSwallowedSleep},
 	{"durable children in one slot", childrenInOneSlot},

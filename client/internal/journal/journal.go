@@ -60,7 +60,8 @@ type Scope interface {
 
 // Lease is what an attempt needs to know of its lease.
 type Lease struct {
-	ExecutionID string
+	// KeyScope is what the keys of functions derive from.
+	KeyScope string
 	// IsOrdered is whether the server orders outcomes and records failures. Otherwise only sequential calls without policies work.
 	IsOrdered bool
 	// ReceivedOrder is that of the latest suspension.

@@ -224,6 +224,6 @@ func Running(ctx context.Context) *Invocation {
 
 // Key returns the idempotency key of the call's function. Users store it and all SDKs derive it alike, so it must not change.
 func (c *Call) Key() string {
-	sum := sha256.Sum256([]byte(c.attempt.lease.ExecutionID + "\x00" + c.name))
+	sum := sha256.Sum256([]byte(c.attempt.lease.KeyScope + "\x00" + c.name))
 	return fmt.Sprintf("step:%x", sum[:16])
 }

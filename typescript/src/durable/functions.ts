@@ -57,7 +57,7 @@ export class Functions {
     if (limit !== undefined) {
       throw this.calls.refuse(`durable step "${name}" was not called, because the journal has reached its limit of ${limit}`);
     }
-    const key = await stepKey(this.delivery.id, name);
+    const key = await stepKey(this.delivery.lease.keyScope || this.delivery.id, name);
     await this.store.confirmLease().catch((error: Error) => Promise.reject(this.calls.halt(error)));
     this.calls.throwIfHalted();
     this.delivery.log.isMuted = false;
@@ -118,7 +118,7 @@ export class Functions {
 type PlainFunction = (key: string) => unknown;
 
 /** Returns the key of a step's effects, which is the same in all SDKs. */
-async function stepKey(executionId: string, name: string): Promise<string> {
-  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(`${executionId}\0${name}`));
+async function stepKey(scope: string, name: string): Promise<string> {
+  const hash = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(`${scope}\0${name}`));
   return `step:${Array.from(new Uint8Array(hash, 0, 16), (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }

@@ -54,11 +54,12 @@ export class ServerStore implements JournalStore {
 
   async record(name: string, entry: NewEntry): Promise<Snapshot> {
     const hadRoom = entry.case === "run" || entry.case === "failure";
+    const withKeyScope = entry.case === "child";
     const action = `record durable step "${name}"`;
     let item: RecordJournalItem;
     let bytes: number;
     try {
-      item = create(RecordJournalItemSchema, { executionId: this.e.id, leaseToken: this.e.token, name, entry, hadRoom });
+      item = create(RecordJournalItemSchema, { executionId: this.e.id, leaseToken: this.e.token, name, entry, hadRoom, withKeyScope });
       bytes = toBinary(RecordJournalItemSchema, item).length;
     } catch (cause) {
       throw new NonRetryable(`cannot ${action}`, { cause });

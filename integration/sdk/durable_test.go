@@ -215,7 +215,7 @@ func childKeys(s scene) {
 	s.startWorker(1)
 	scope := idhash.Derive("child-key-scope", s.execution("job").GetId(), "ship", "0")
 	key := sha256.Sum256([]byte(scope + "\x00label"))
-	s.awaitScript("job", succeededAfter(1, "SNOOZED"), fmt.Sprintf("step:%x", key[:16]))
+	s.awaitScript("job", succeededAfter(1, "SNOOZED"), fmt.Sprintf("step:%x label ship", key[:16]))
 }
 
 func lostJournalResponses(s scene) {

@@ -89,7 +89,15 @@ func (in *entry) childEvent(ev *storagev1.Event) {
 	case ev.Type == storagev1.EventType_EVENT_TYPE_REQUEUED:
 		if parent := fsm.ReadJob(in.rows, ev.Tenant, ev.JobId).GetParent(); parent != nil {
 			in.requeued(in.journal(parent.ExecutionId))
+			in.countRejoined(identityOf(ev))
 		}
+	}
+}
+
+// countRejoined counts a requeued child that reports to its parent again. A restore leaves dead letters that have never reported.
+func (in *entry) countRejoined(id fsm.Identity) {
+	if e, _, _ := fsm.Find(in.rows, id.String()); e.GetParent() != nil && !e.Parent.Reported && !in.c.cfg.Restore {
+		in.c.count(childRejoined)
 	}
 }
 
@@ -108,6 +116,5 @@ func (in *entry) requeued(j *journalModel) {
 			in.c.fail("J4: shard %d: {%v} of %s was undone after {%v}", in.shard, was, j.lease.JobId, effect)
 		}
 		j.entries[x.Name] = x
-		in.c.count(childRejoined)
 	}
 }

@@ -25,7 +25,9 @@ func TestTheChildOfAFailedStepIsCancelledWithTheRun(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, step := startOrder(t, func(c *storagev1.CreateJob) {
-				c.Template.Steps = []*storagev1.Step{{Name: "a"}, {Name: "b", After: []string{"a"}, When: storagev1.StepCondition_STEP_CONDITION_ALWAYS}}
+				c.Template.Steps = []*storagev1.Step{
+					{Name: "a"}, {Name: "b", After: []string{"a"}, When: storagev1.StepCondition_STEP_CONDITION_ALWAYS},
+				}
 			})
 			child := r.failWithChild(step)
 			r.expectLeases("b")
@@ -61,7 +63,9 @@ func TestTheChildOfAFailedStepRunsOnlyWhileTheStepCanContinue(t *testing.T) {
 func TestTheChildrenOfFailedItemsAreCancelledInBoundedSteps(t *testing.T) {
 	const items = bound.MaxBatch + 10
 	r, list := startOrder(t, func(c *storagev1.CreateJob) {
-		c.Template.Steps = []*storagev1.Step{{Name: "list"}, {Name: "each", After: []string{"list"}, ForEach: "list", Parallelism: bound.MaxBatch}}
+		c.Template.Steps = []*storagev1.Step{
+			{Name: "list"}, {Name: "each", After: []string{"list"}, ForEach: "list", Parallelism: bound.MaxBatch},
+		}
 	})
 	r.succeedWith(list, fmt.Sprint(items))
 	var child string

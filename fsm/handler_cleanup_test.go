@@ -100,7 +100,8 @@ func TestACancelledExecutionResumesToCleanUpAndEndsAsCancelled(t *testing.T) {
 				r.cancelWith(ExecutionID(e), "again", false)
 				r.setJobState("order", storagev1.JobState_JOB_STATE_ACTIVE)
 				e = r.leaseCleanup()
-				if entry := r.expectCancellation(e); entry.DeadlineMs != deadlineMS || entry.FinishOrder != entry.Position || entry.Name != "" {
+				entry := r.expectCancellation(e)
+				if entry.DeadlineMs != deadlineMS || entry.FinishOrder != entry.Position || entry.Name != "" {
 					t.Errorf("the entry is %v, want the deadline %d", entry, deadlineMS)
 				}
 				r.suspendOn(e, durableSleep("settle", 5000))
@@ -181,6 +182,7 @@ func TestACleanupSurvivesLostLeasesUntilItIsPoisoned(t *testing.T) {
 }
 
 func TestSkippingOrDeletingStopsACleanup(t *testing.T) {
+	type beginning = func(*testing.T, ...func(*storagev1.CreateJob)) (durableShard, *storagev1.Execution)
 	for name, stop := range map[string]func(r durableShard, id string){
 		"skip":   func(r durableShard, id string) { r.cancelWith(id, "", true) },
 		"filter": func(r durableShard, _ string) { r.deleteAllJobs() },
@@ -190,7 +192,7 @@ func TestSkippingOrDeletingStopsACleanup(t *testing.T) {
 			r.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: "order", Hints: hints}})
 		},
 	} {
-		for _, begin := range []func(*testing.T, ...func(*storagev1.CreateJob)) (durableShard, *storagev1.Execution){chargedOrder, cleaningOrder} {
+		for _, begin := range []beginning{chargedOrder, cleaningOrder} {
 			t.Run(name, func(t *testing.T) {
 				r, e := begin(t)
 				r.suspendOn(e, durableWait("other", 0))

@@ -29,7 +29,8 @@ func (m *modelTest) cancelGently(e *modelExecution) {
 	case e.cleanup == nil:
 		m.reached["cleanup of "+e.state]++
 		e.cleanup, e.base, e.lost = &modelCleanup{deadline: m.now + e.cleanupTimeout, order: m.next()}, e.attempt, 0
-		j.entries = append(j.entries, &modelEntry{entryView: entryView{kind: entryCancellation, state: "done", deadline: e.cleanup.deadline}})
+		v := entryView{kind: entryCancellation, state: "done", deadline: e.cleanup.deadline}
+		j.entries = append(j.entries, &modelEntry{entryView: v})
 		if e.state == "leased" {
 			e.cleanup.lease, e.base = e.lease, e.attempt-1
 		} else if e.state == "retrying" && e.readyAt > m.now {

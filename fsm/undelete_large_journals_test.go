@@ -30,7 +30,9 @@ func fillWithValues(r durableShard, e *storagev1.Execution) []string {
 }
 
 // waitingWithLargeJournal fills the journal of a lease and suspends it. It also returns what expectReplay must find.
-func waitingWithLargeJournal(r durableShard, e *storagev1.Execution, fill func(durableShard, *storagev1.Execution) []string) (purchase, string) {
+func waitingWithLargeJournal(
+	r durableShard, e *storagev1.Execution, fill func(durableShard, *storagev1.Execution) []string,
+) (purchase, string) {
 	replay := strings.Join(append(fill(r, e), "approval:PENDING"), " ")
 	return purchase{r.orderingShard, ExecutionID(e), e}.awaitApproval(), replay
 }

@@ -23,7 +23,8 @@ func (v View) RevocableFailure(name string) *storagev1.JournalEntry {
 	if lastEffect == 0 { // it is unknown
 		lastEffect = v.LastPosition
 	}
-	isFailedChild := entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_CHILD && entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED
+	isFailedChild := entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_CHILD &&
+		entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED
 	if !isFailedChild || v.Stopped || v.CancelledAt != 0 || lastEffect > entry.FinishOrder {
 		return nil
 	}

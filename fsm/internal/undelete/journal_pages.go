@@ -55,7 +55,9 @@ func (sv *saver) firstPage(x *storagev1.SavedExecution, entries []*storagev1.Jou
 		Tenant: e.Tenant, JobId: e.JobId, Incarnation: e.Incarnation, Kind: e.Kind, NominalMs: e.NominalMs, Discriminator: e.Discriminator,
 		OneShot: e.OneShot,
 	}}
-	item := &storagev1.SavedJob{Tenant: s.Tenant, JobId: s.JobId, Job: s.Job, SavedMs: s.SavedMs, Part: s.Part, More: true, JournalPage: page}
+	item := &storagev1.SavedJob{
+		Tenant: s.Tenant, JobId: s.JobId, Job: s.Job, SavedMs: s.SavedMs, Part: s.Part, More: true, JournalPage: page,
+	}
 	freeRows, freeBytes := bound.MaxBatch-pageMarginRows-len(s.Job.QueuedMs), maxBytes-pageMarginBytes-item.SizeVT()
 	for _, entry := range entries {
 		freeRows, freeBytes = freeRows-1, freeBytes-entry.SizeVT()

@@ -19,7 +19,8 @@ const (
 	reasonLargeJournal   = "an execution cannot be restored, because its journal is too large to copy and the cluster no longer has it"
 	reasonJournalRemoval = "the journal of one of its executions is being removed"
 	reasonOldJournal     = "durable steps and signals that were recorded after the recovery point are lost"
-	reasonChildren       = "any unfinished children were cancelled; see 'carillon executions journal', and requeue with --forget to start them again"
+	reasonChildren       = "any unfinished children were cancelled; see 'carillon executions journal', " +
+		"and requeue with --forget to start them again"
 	// errorChildDeleted is stored in journals.
 	errorChildDeleted = "its parent was deleted and restored; it may already have run"
 )
@@ -145,7 +146,8 @@ func (rs *Restorer) putJournal(p *plan, e *storagev1.Execution, saved *storagev1
 // apart from those that were started after the recovery point, whose key scopes they share.
 func copiedIndex(saved *storagev1.JournalIndex) *storagev1.JournalIndex {
 	return &storagev1.JournalIndex{
-		LastPosition: saved.LastPosition, Generation: saved.Generation + 1, LastEffect: saved.LastEffect, ChildGeneration: saved.ChildGeneration,
+		LastPosition: saved.LastPosition, Generation: saved.Generation + 1, LastEffect: saved.LastEffect,
+		ChildGeneration: saved.ChildGeneration,
 	}
 }
 

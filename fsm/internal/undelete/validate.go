@@ -70,7 +70,8 @@ func (v validator) isJob(j *storagev1.Job) bool {
 	case j.Template == nil:
 		return series.IsOneShot(j)
 	}
-	return (!series.IsOneShot(j) || j.State == paused) && v.isTemplate(j.Template) && (v.Part > 0 || v.JournalPage != nil || v.hasPayload(j.Template))
+	return (!series.IsOneShot(j) || j.State == paused) && v.isTemplate(j.Template) &&
+		(v.Part > 0 || v.JournalPage != nil || v.hasPayload(j.Template))
 }
 
 // isTemplate reports whether the job could have been created with t.

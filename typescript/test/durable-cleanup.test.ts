@@ -1,13 +1,16 @@
 // Jobs that clean up when they are cancelled.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { Cancelled, connect, durationFromMs, isolate, route, type Execution } from "@carillon-scheduler/client/node";
+import { Cancelled, connect, durationFromMs, isolate, route, type Execution, type Middleware } from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
+import { timing } from "../src/isolate/child.js";
 import { checkout, checkoutHandler } from "../examples/checkout.js";
-import { tidy } from "./durable-handlers.js";
+import { busy, tidy } from "./durable-handlers.js";
 import { client, day, executionOf, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, routesOf } from "./durable-jobs.js";
 import { server, type Body } from "./durable-jobs.js";
-import { eventually } from "./server.js";
+import { eventually, quiet } from "./server.js";
+
+timing.killAfterMs = 120_000;
 
 const options = { cleanupTimeout: durationFromMs(day), lease: durationFromMs(day) };
 
@@ -99,6 +102,18 @@ test("a handler can await its running step before it cleans up", async (t) => {
     await waiting.finally(() => shipping);
   });
   assert.deepEqual(ran, ["ship", "refund", "notify"]);
+});
+
+test("a cancellation without cleanup does not end the process, although it rejects a branch that is not yet awaited", async (t) => {
+  const errors: Error[] = [];
+  const observe: Middleware = (next) => (e, signal) => next(e, signal).catch((error: Error) => void errors.push(error));
+  t.after(server.work({ queues: ["busy"], middleware: [observe], logger: quiet }, isolate(handlersUrl)));
+  const { id } = await busy.enqueue(client, undefined, { queue: "busy", lease: durationFromMs(3000) });
+  await jump(1);
+  await eventually(async () => (await namesOf(id)).includes("started"), () => "both steps have begun");
+  await cancel({ execution: () => executionOf(id) });
+  await eventually(() => errors.length > 0, () => "the handler ends");
+  assert.equal(errors[0]!.name, "AbortError");
 });
 
 test("an isolated handler cleans up in finally", async (t) => {

@@ -1,4 +1,5 @@
 // Handlers with durable steps, which run both in the worker and isolated.
+import { setTimeout } from "node:timers/promises";
 import { Kind, route } from "@carillon-scheduler/client";
 
 export const echo = new Kind<string, string>("echo");
@@ -8,6 +9,7 @@ export const careless = new Kind("careless");
 export const chatty = new Kind("chatty");
 export const unshippable = new Kind("unshippable");
 export const unattended = new Kind<void, string>("unattended");
+export const busy = new Kind("busy");
 export const tidy = new Kind("tidy");
 
 export default route(
@@ -38,6 +40,13 @@ export default route(
     const branch = failing.catch(() => Promise.reject(new Error("replaced")));
     await failing.catch(() => e.run("other", () => 1));
     return branch.catch((error: Error) => error.message);
+  }),
+  busy.handle(async (_, e, signal) => {
+    const interruptible = () => setTimeout(86_400_000, undefined, { signal });
+    const branch = (async () => await e.run("long", interruptible))();
+    await e.run("started", () => 1);
+    await interruptible().catch(() => setTimeout(50));
+    await branch;
   }),
   tidy.handle((_, e) => e.wait("never").then(() => {}).finally(() => e.run("unlock", () => 1))),
 );

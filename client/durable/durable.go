@@ -35,10 +35,10 @@
 // order in every replay. The execution is suspended only when no branch can continue.
 //
 // Plain goroutines, such as those of an errgroup, are ordered too, but only as far as they can be
-// observed: the next outcome is held back until the process is idle, for at most 100 ms. Use Race
-// instead of a select statement if the winner matters. Once one plain goroutine is suspended, the
-// others cannot begin a call until the execution resumes. Cancelling the context of a plain
-// goroutine ends its wait.
+// observed: the next outcome is held back until the process is idle, for at most 100 ms, and for
+// one second in total per attempt. Use Race instead of a select statement if the winner matters.
+// Once one plain goroutine is suspended, the others cannot begin a call until the execution
+// resumes. Cancelling the context of a plain goroutine ends its wait.
 //
 // If the handler returns while calls are pending, their waits are abandoned, and the attempt ends
 // when the running functions have been recorded. A function's error takes precedence over a

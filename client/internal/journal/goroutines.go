@@ -13,6 +13,8 @@ const (
 	// goroutines. Each wait that ends this way shortens the later ones, so that a wide fan-out on a busy worker is not slow.
 	ownLimit     = 500 * time.Millisecond
 	foreignLimit = 100 * time.Millisecond
+	// foreignBudget limits the sum of an attempt's waits for foreign goroutines.
+	foreignBudget = time.Second
 	// An own goroutine gets at least its limit divided by ownShare, which is nearly always enough for it to make a call or to end.
 	ownShare = 100
 	// The process is probed quickProbes times without a pause, and then every probeInterval.
@@ -48,6 +50,8 @@ type goroutines struct {
 	// since is when the current wait began, probes counts its probes, and timeouts counts the waits that have used up their time.
 	since            time.Time
 	probes, timeouts int
+	// spent is the sum of the waits for foreign goroutines.
+	spent time.Duration
 }
 
 func newGoroutines() goroutines {
@@ -90,6 +94,11 @@ func (t *goroutines) probe() (isIdle bool, again time.Duration) {
 	if len(t.active) == 0 && !t.hasUnseen {
 		return true, 0
 	}
+	if t.spent >= foreignBudget && !t.isOwnActive() {
+		clear(t.active)
+		t.hasUnseen = false
+		return true, 0
+	}
 	waited, limit := time.Since(t.since), foreignLimit/time.Duration(1+t.timeouts)
 	if !t.hasForeign && !t.hasUnseen {
 		limit = ownLimit / time.Duration(1+t.timeouts)
@@ -108,6 +117,9 @@ func (t *goroutines) probe() (isIdle bool, again time.Duration) {
 	if isLate || !t.hasForeign {
 		t.timeouts++
 	}
+	if t.hasForeign {
+		t.spent += min(waited, foreignLimit)
+	}
 	for g := range t.active {
 		if g.isOwn {
 			t.stalled[g] = true
@@ -116,6 +128,15 @@ func (t *goroutines) probe() (isIdle bool, again time.Duration) {
 	clear(t.active)
 	t.hasUnseen = false
 	return true, 0
+}
+
+func (t *goroutines) isOwnActive() bool {
+	for g := range t.active {
+		if g.isOwn {
+			return true
+		}
+	}
+	return false
 }
 
 // restingSyscalls is the number of goroutines that stay in a system call while the process is quiet, as that of os/signal does.

@@ -348,7 +348,7 @@ type Lease struct {
 	// If set, derive the idempotency keys of durable steps from this instead of execution_id. A child job has it, because it gets another
 	// execution id if its parent starts it again after a restore. See RecordJournalItem.with_key_scope.
 	KeyScope string `protobuf:"bytes,40,opt,name=key_scope,json=keyScope,proto3" json:"key_scope,omitempty"`
-	// The state machine level of the execution's shard, from level 5. It is 0 below that.
+	// The state machine level that all shards have reached, from level 5. It is 0 below that.
 	Level uint32 `protobuf:"varint,25,opt,name=level,proto3" json:"level,omitempty"`
 	// How many of the earlier attempts do not count towards max_attempts, because they preceded a requeue, a suspension or a new journal
 	// entry. If this attempt fails, max_attempts - (attempt - uncounted_attempts) remain. Recording an entry raises it to attempt - 1.

@@ -252,6 +252,56 @@ def test_a_running_function_finishes_and_the_next_call_raises_cancelled(app, wor
     assert [trace for trace, _ in itertools.groupby(traces)] == [[True, "refunded"]]
 
 
+@pytest.mark.parametrize("force_replay", [False, True])
+@pytest.mark.parametrize("reads_outcome", [False, True])
+def test_a_cancellation_that_only_an_unread_branch_got_is_raised_again(app, carillon_server, force_replay, reads_outcome):
+    effects = []
+
+    @app.task(cleanup_timeout=DAY)
+    async def auction():
+        job = current()
+        bid = asyncio.create_task(job.wait_async("bid"))
+        await asyncio.wait([bid, asyncio.create_task(job.sleep_async("deadline", DAY))], return_when=asyncio.FIRST_COMPLETED)
+        try:
+            if reads_outcome:
+                await bid
+            await job.run_async("sell", effects.append, "sell")
+        except carillon.Cancelled:
+            await job.run_async("withdraw", effects.append, "withdraw")
+            await job.run_async("notify", effects.append, "notify")
+
+    carillon_server.work(app, force_replay=force_replay)
+    job = auction.enqueue()
+    carillon_server.advance(60)
+    job.cancel()
+    carillon_server.advance(60)
+    assert job.state() == "cancelled" and effects == ["withdraw", "notify"]
+
+
+def test_the_loser_of_a_race_does_not_swallow_a_cancellation(app, work):
+    started, is_cancelled, effects = threading.Event(), threading.Event(), []
+
+    @app.task(cleanup_timeout=DAY)
+    async def order():
+        job = current()
+        branches = [asyncio.create_task(call) for call in (job.wait_async("packed"), job.sleep_async("cutoff", 0))]
+        await asyncio.wait(branches, return_when=asyncio.FIRST_COMPLETED)
+        await job.run_async("charge", asyncio.to_thread, lambda: started.set() or is_cancelled.wait(HANG))
+        try:
+            await job.run_async("ship", effects.append, "ship")
+        except carillon.Cancelled:
+            await job.sleep_async("settle", 0.2)
+            await job.run_async("refund", effects.append, "refund")
+
+    work(app, linger=0)
+    job = order.enqueue()
+    assert started.wait(HANG)
+    job.cancel()
+    is_cancelled.set()
+    eventually(lambda: job.state() == "cancelled")
+    assert effects == ["refund"]
+
+
 def test_a_cancel_can_skip_the_cleanup(app, carillon_server):
     @app.task(cleanup_timeout=DAY)
     def order():

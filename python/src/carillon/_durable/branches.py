@@ -1,4 +1,4 @@
-"""The asyncio tasks that make up one attempt on one event loop. Only observe is called from another thread."""
+"""The asyncio tasks that make up one attempt on one event loop. Only observe and has_discarded are called from another thread."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from ..errors import Cancelled
 from .requests import Activity, Request
 from .waits import Wait, blocker, describe
 
@@ -57,6 +58,7 @@ class Branches:
         self._new_calls: set[Task] = set()
         self._timed_calls: set[Task] = set()
         self._cancelled: set[Task] = set()
+        self._ended_by: dict[Cancelled, Task] = {}  # the last branch that each cancellation of a call has ended
 
     def __len__(self) -> int:
         return len(self._coroutines)
@@ -111,9 +113,15 @@ class Branches:
         # Task.exception would keep asyncio from logging an error that nobody retrieves.
         if isinstance(error := getattr(task, "_exception", None), Exception):
             self.escaped.append(error)
+            if isinstance(error, Cancelled):
+                self._ended_by[error] = task
         elif error:  # The attempt's ending is not this branch's error.
             task.exception()
         self._forget(task)
+
+    def has_discarded(self, error: Cancelled) -> bool:
+        """Reports whether error has ended a branch whose outcome nothing has read, such as the loser of a race."""
+        return bool(getattr(self._ended_by.get(error), "_log_traceback", False))
 
     def _forget(self, task: Task) -> None:
         self._coroutines.pop(task, None)

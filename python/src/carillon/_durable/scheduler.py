@@ -59,6 +59,7 @@ class Scheduler:
         self._unreplayed: list[int] = []  # the orders of earlier attempts' outcomes that are still ahead, the next one last
         self._progress_time = time.monotonic()
         self._is_cancelled = self._owes_cancellation = False
+        self._cancellations: list[Cancelled] = []  # those that calls have raised, until the task has reacted with another call
         self._suspended_threads: set[int | None] = set()
         self._awaits: dict[str, None] = {}
         self._withdrawals = 0
@@ -166,8 +167,7 @@ class Scheduler:
             return 0
         if self.journal.failure or not self._requests:
             return math.inf
-        if self._owes_cancellation and (later := [request for request in self._requests if not request.precedes_cancellation]):
-            self._cancel(later[0])
+        if self._cancel_next_call():
             return 0
         order, request = self._next_outcome()
         if activity.is_settling or self._awaits_ordinary_work(order, activity):
@@ -271,7 +271,21 @@ class Scheduler:
 
     def _cancel(self, request: Request) -> None:
         self._owes_cancellation = False
-        self._end(request, Cancelled("the job was cancelled"))
+        self._cancellations.append(Cancelled("the job was cancelled"))
+        self._end(request, self._cancellations[-1])
+
+    def _cancel_next_call(self) -> bool:
+        """Interrupts the first call after the cancellation, if that has reached no call, or only branches that nothing has read."""
+        if not self._owes_cancellation and not self._cancellations:
+            return False
+        if not (later := [request for request in self._requests if not request.precedes_cancellation]):
+            return False
+        loops = self.journal.loops.copy().values()
+        is_unnoticed = all(any(branches.has_discarded(error) for branches in loops) for error in self._cancellations)
+        self._cancellations.clear()
+        if is_unnoticed:
+            self._cancel(later[0])
+        return is_unnoticed
 
     def _is_between_tries(self, request: Request) -> bool:
         return request.kind == "run" and request.state is State.RECORDED and is_pending(self._entries.by_name[request.name])

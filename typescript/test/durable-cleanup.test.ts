@@ -94,6 +94,16 @@ test("the loser of an earlier race does not swallow the cancellation", async (t)
   assert.deepEqual(ran, ["ship", "refund", "notify"]);
 });
 
+test("a wait that is awaited only after it has thrown Cancelled does not interrupt the cleanup", async (t) => {
+  const ran = await cancelDuringStep(t, async (e, ship) => {
+    const confirmation = e.wait("never");
+    await e.run("pack", () => 1);
+    await e.run("ship", ship);
+    await confirmation;
+  });
+  assert.deepEqual(ran, ["ship", "refund", "notify"]);
+});
+
 test("a handler can await its running step before it cleans up", async (t) => {
   const ran = await cancelDuringStep(t, async (e, ship) => {
     const waiting = e.wait("never");

@@ -43,6 +43,11 @@ export class Cancellation {
     }
   }
 
+  /** The handler awaits a call that has thrown the cancellation, so that was not discarded. */
+  noteReceived(): void {
+    this.#state = "thrown";
+  }
+
   throwIfDeferred(): void {
     if (this.#state === "deferred") {
       this.#state = "thrown";

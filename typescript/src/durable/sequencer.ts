@@ -33,6 +33,7 @@ export class Sequencer {
   ) {
     this.#waiter = new Waiter(delivery, calls, entries, store, this.#wake);
     calls.onEnding = this.#wake;
+    calls.onCancelledAwait = () => this.cancellation.noteReceived();
     calls.onAwait = () => {
       this.cancellation.noteReaction();
       this.#wake();

@@ -66,6 +66,7 @@ def test_an_approval_with_a_timeout(recipes, shop, carillon_server):
         ({"ship": OSError}, False, "dead", "reserve charge ship ship ship ship ship refund release"),
         ({"reserve": carillon.NonRetryable}, False, "dead", "reserve release"),
         ({"ship": OSError}, True, "cancelled", "reserve charge ship refund release"),
+        ({"ship": carillon.NonRetryable, "refund": [OSError, None]}, True, "cancelled", "reserve charge ship refund refund release"),
     ],
 )
 def test_a_saga_with_compensation(recipes, shop, carillon_server, errors, is_cancelled, state, calls):

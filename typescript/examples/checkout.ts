@@ -8,8 +8,8 @@ const policy = { maxAttempts: 5, initialBackoffMs: 60_000, timeoutMs: 30_000 };
 
 export const checkoutHandler = (shop: Record<"charge" | "ship" | "refund", Service>) =>
   checkout.handle(async (order, execution) => {
-    const step = (name: keyof typeof shop) =>
-      execution.run(name, (idempotencyKey, signal) => shop[name](order, { idempotencyKey, signal }), policy);
+    const step = (service: keyof typeof shop, name: string = service) =>
+      execution.run(name, (idempotencyKey, signal) => shop[service](order, { idempotencyKey, signal }), policy);
     await step("charge");
     try {
       await Promise.race([execution.wait("packed"), execution.sleep("cutoff", 86_400_000)]);
@@ -19,7 +19,14 @@ export const checkoutHandler = (shop: Record<"charge" | "ship" | "refund", Servi
       if (!(error instanceof StepFailed || error instanceof Cancelled)) {
         throw error;
       }
-      await step("refund");
+      try {
+        await step("refund");
+      } catch (interruption) {
+        if (!(interruption instanceof Cancelled)) {
+          throw interruption;
+        }
+        await step("refund", "refund again"); // It has another key, so the shop must refund an order only once.
+      }
       return "refunded";
     }
   });

@@ -1,7 +1,8 @@
 // Jobs that clean up when they are cancelled.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { Cancelled, connect, durationFromMs, isolate, route, type Execution, type Middleware } from "@carillon-scheduler/client/node";
+import { Cancelled, connect, durationFromMs, isolate, NonRetryable, route } from "@carillon-scheduler/client/node";
+import type { Execution, Middleware } from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
 import { timing } from "../src/isolate/child.js";
 import { checkout, checkoutHandler } from "../examples/checkout.js";
@@ -146,4 +147,18 @@ test("the guide's checkout ships or refunds each order, with a replay before eac
   await cancel({ execution: () => executionOf("cancelled") });
   await server.advance(2 * day);
   assert.deepEqual(ledger, { packed: ["charge", "ship"], broken: ["charge", "refund"], cancelled: ["charge", "refund"] });
+});
+
+test("the guide's checkout refunds an order that is cancelled while its refund waits for a retry", async (t) => {
+  let refunds = 0;
+  const refund = () => (++refunds === 1 ? Promise.reject(new Error("down")) : Promise.resolve());
+  const ship = () => Promise.reject(new NonRetryable("no courier"));
+  t.after(server.work({ queues: ["refunds"], logger: quiet }, route(checkoutHandler({ charge: () => Promise.resolve(), ship, refund }))));
+  const { id } = await checkout.enqueue(client, "interrupted", { queue: "refunds" });
+  await client.signalJob(id, "packed");
+  await server.advance(1000);
+  assert.equal(refunds, 1);
+  await cancel({ execution: () => executionOf(id) });
+  await server.advance(1000);
+  assert.equal(refunds, 2);
 });

@@ -83,7 +83,7 @@ func withoutPages(items []*storagev1.SavedJob) (seen []*storagev1.SavedJob) {
 
 // isPage reports whether the item is a valid page of a journal of its job.
 func (v validator) isPage(x *storagev1.SavedExecution) bool {
-	return v.More && len(v.Executions)+len(v.Verdicts) == 0 && v.isOwn(x.Execution) && hasValidEntries(x) &&
+	return v.More && len(v.Executions)+len(v.Verdicts) == 0 && v.isOwn(x.Execution) && v.hasValidEntries(x) &&
 		x.JournalIndex.GetLastPosition() > 0 && len(x.JournalEntries) > 0
 }
 

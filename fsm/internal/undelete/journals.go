@@ -40,10 +40,11 @@ func hasWholeJournal(x *storagev1.SavedExecution) bool {
 }
 
 // hasValidEntries reports whether the saved entries have names and are in key order, which makes them distinct.
-func hasValidEntries(x *storagev1.SavedExecution) bool {
+func (v validator) hasValidEntries(x *storagev1.SavedExecution) bool {
 	var last []byte
 	for _, entry := range x.JournalEntries {
-		isCancellation := entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION && entry.Name == ""
+		isCancellation := v.meta.Level >= bound.CleanupTimeoutLevel &&
+			entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION && entry.Name == ""
 		if !isCancellation && !bound.IsJournalName(entry.GetName()) || bytes.Compare(last, keys.OfJournalEntry(nil, entry)) >= 0 {
 			return false
 		}

@@ -114,7 +114,7 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	}
 	_, isState := storagev1.ExecutionState_name[int32(e.State)]
 	switch {
-	case v.seen[id], !hasValidEntries(x), hasLostFutureAttempt(e), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
+	case v.seen[id], !v.hasValidEntries(x), hasLostFutureAttempt(e), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
 		e.Cleanup != nil && v.meta.Level >= bound.CleanupTimeoutLevel && !isValidCleanup(e),
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,

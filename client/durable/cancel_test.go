@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 	"time"
 
@@ -77,5 +78,84 @@ func TestACancellationDuringAFunctionIsReturnedByTheNextCall(t *testing.T) {
 	})
 	f.Advance(time.Hour)
 	f.expectEvents("reserve", "refund <nil> true")
+	f.expectState("parent", "CANCELLED")
+}
+
+// finishing makes a call again if the cancellation has interrupted it, and counts that.
+func finishing(repeats *int, call func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if err := call(ctx); !errors.Is(err, durable.ErrCancelled) {
+			return err
+		}
+		*repeats++
+		return call(ctx)
+	}
+}
+
+func TestACompensationThatReturnedTheCancellationCanBeMadeAgain(t *testing.T) {
+	for _, test := range []struct{ cancelledIn, name string }{
+		{"ship", "refund"}, {"refund", "refund"}, {"delay", "refund"}, {"delay", "x" + strings.Repeat("é", 63) + "y"},
+	} {
+		t.Run(fmt.Sprint(test.cancelledIn, len(test.name)), func(t *testing.T) {
+			f := startWith(t, client.Job{CleanupTimeout: day})
+			f.config.Middleware = []client.Middleware{clienttest.ForceReplays(t)}
+			var keys []string
+			ship := func(context.Context) (int, error) {
+				if test.cancelledIn == "ship" {
+					f.cancel()
+				}
+				return 0, client.NonRetryable(io.EOF)
+			}
+			refund := func(ctx context.Context) (int, error) {
+				keys = append(keys, durable.Key(ctx))
+				if len(keys) > 1 {
+					return 0, nil
+				}
+				if test.cancelledIn == "refund" {
+					f.cancel()
+				}
+				return 0, io.EOF
+			}
+			f.work(func(ctx context.Context) error {
+				policy, repeats := durable.Policy{InitialBackoff: time.Hour}, 0
+				_, err := durable.RunWith(ctx, "ship", policy, ship)
+				if !errors.As(err, new(*durable.StepError)) {
+					return err
+				}
+				compensate := func(ctx context.Context) error { return errorOf(durable.RunWith(ctx, test.name, policy, refund)) }
+				if err := finishing(&repeats, compensate)(ctx); err != nil {
+					return err
+				}
+				return f.step(ctx, fmt.Sprint("repeats ", repeats)) // a replay that counted otherwise would add a step
+			})
+			f.Advance(time.Minute)
+			if test.cancelledIn == "delay" {
+				f.cancel()
+			}
+			f.Advance(3 * time.Hour)
+			f.expectEvents("repeats 1")
+			f.expectState("parent", "CANCELLED")
+			if len(keys) != 2 || keys[0] != keys[1] {
+				t.Errorf("the refund had the keys %q, want the same one twice", keys)
+			}
+		})
+	}
+}
+
+func TestASleepThatReturnedTheCancellationCanBeContinued(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	f.work(func(ctx context.Context) error {
+		repeats := 0
+		if err := finishing(&repeats, sleeping("nap", 3*time.Hour))(ctx); err != nil {
+			return err
+		}
+		return f.step(ctx, fmt.Sprint("repeats ", repeats))
+	})
+	f.Advance(2 * time.Hour)
+	f.cancel()
+	f.Advance(time.Minute)
+	f.expectEvents()
+	f.Advance(time.Hour)
+	f.expectEvents("repeats 1")
 	f.expectState("parent", "CANCELLED")
 }

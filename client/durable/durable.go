@@ -69,6 +69,8 @@ var ErrSuspended = journal.ErrSuspended
 // [client.Job.CleanupTimeout]. Every sleep, wait and retry delay that is pending returns it, or
 // else the next call does, once. Later calls work as usual, so the handler can undo its work and
 // then return the error. The execution ends as cancelled whatever the handler returns.
+//
+// The call that returned it can be made again under the same name, as a compensation should be.
 var ErrCancelled = journal.ErrCancelled
 
 // Sleep returns [ErrSuspended] until d has passed on the server's clock, counted from the first

@@ -302,6 +302,37 @@ def test_the_loser_of_a_race_does_not_swallow_a_cancellation(app, work):
     assert effects == ["refund"]
 
 
+@pytest.mark.parametrize("name", ["refund", "é" * 63 + "xy", "x" + "é" * 63 + "y"], ids=["short", "longest", "cut in a character"])
+def test_calls_that_raised_cancelled_can_be_made_again(app, carillon_server, name):
+    keys, traces = [], set()
+
+    def refund():
+        keys.append(current().durable_key())
+        return fail(OSError()) if len(keys) == 1 else "refunded"
+
+    async def finish(call):
+        try:
+            return await call()
+        except carillon.Cancelled:
+            return "again", await call()
+
+    @app.task(cleanup_timeout=3 * DAY)
+    async def order():
+        job = current()
+        steps = job.with_policy(initial_backoff=DAY)
+        outcomes = await asyncio.gather(finish(lambda: steps.run_async(name, refund)), finish(lambda: job.sleep_async("nap", DAY)))
+        traces.add(tuple(outcomes))
+        await job.sleep_async("settle", DAY)
+
+    carillon_server.work(app, force_replay=True)
+    job = order.enqueue()
+    carillon_server.advance(60)
+    job.cancel()
+    carillon_server.advance(2 * DAY + 60)
+    assert job.state() == "cancelled" and traces == {(("again", "refunded"), ("again", None))}
+    assert len(keys) == 2 and keys[0] == keys[1]
+
+
 def test_a_cancel_can_skip_the_cleanup(app, carillon_server):
     @app.task(cleanup_timeout=DAY)
     def order():

@@ -1,5 +1,6 @@
 """Runs the recipes of docs/guides/durable-steps.md, with and without forced replays."""
 
+import functools
 import re
 import shlex
 import sys
@@ -77,6 +78,32 @@ def test_a_saga_with_compensation(recipes, shop, carillon_server, errors, is_can
         job.cancel()
     carillon_server.advance(3600)
     assert job.state() == state and shop.calls == [f"{name} 7" for name in calls.split()]
+
+
+@pytest.mark.parametrize(
+    ("refund_errors", "cancelled_in", "calls"),
+    [
+        ([None], "ship", "refund release"),
+        ([None], "refund", "refund release"),
+        ([OSError, None], "refund", "refund refund release"),
+        ([OSError, OSError, None], "a delay", "refund refund refund release"),
+    ],
+)
+def test_a_saga_finishes_its_compensations_after_a_cancellation(recipes, shop, carillon_server, refund_errors, cancelled_in, calls):
+    errors = {"ship": mock.Mock(side_effect=carillon.NonRetryable), "refund": mock.Mock(side_effect=refund_errors)}
+
+    def hook(name):
+        if name == cancelled_in:
+            recipes.app.client.handle("order").cancel()
+        errors[name]()
+
+    shop.hooks = {name: functools.partial(hook, name) for name in errors}
+    job = recipes.place_order.options(id="order").enqueue(7)
+    carillon_server.advance(1)
+    if cancelled_in == "a delay":
+        job.cancel()
+    carillon_server.advance(3600)
+    assert job.state() == "cancelled" and shop.calls == [f"{name} 7" for name in f"reserve charge ship {calls}".split()]
 
 
 def test_a_fan_out_with_a_limit(recipes, shop, carillon_server):

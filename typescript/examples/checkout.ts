@@ -8,10 +8,10 @@ const policy = { maxAttempts: 5, initialBackoffMs: 60_000, timeoutMs: 30_000 };
 
 export const checkoutHandler = (shop: Record<"charge" | "ship" | "refund", Service>) =>
   checkout.handle(async (order, execution) => {
-    const step = (service: keyof typeof shop, name: string = service) =>
-      execution.run(name, (idempotencyKey, signal) => shop[service](order, { idempotencyKey, signal }), policy);
-    await step("charge");
+    const step = (name: keyof typeof shop) =>
+      execution.run(name, (idempotencyKey, signal) => shop[name](order, { idempotencyKey, signal }), policy);
     try {
+      await step("charge"); // A charge that timed out may have been made, so it is refunded too.
       await Promise.race([execution.wait("packed"), execution.sleep("cutoff", 86_400_000)]);
       await step("ship");
       return "shipped";
@@ -25,7 +25,7 @@ export const checkoutHandler = (shop: Record<"charge" | "ship" | "refund", Servi
         if (!(interruption instanceof Cancelled)) {
           throw interruption;
         }
-        await step("refund", "refund again"); // It has another key, so the shop must refund an order only once.
+        await step("refund"); // The job was cancelled during the refund, which keeps its key.
       }
       return "refunded";
     }

@@ -162,3 +162,52 @@ test("the guide's checkout refunds an order that is cancelled while its refund w
   await server.advance(1000);
   assert.equal(refunds, 2);
 });
+
+for (const cancelledIn of ["ship", "refund", "the refund's retry delay"]) {
+  test(`the guide's checkout finishes its refund after a cancellation in ${cancelledIn}`, async (t) => {
+    const id = `cancelled-${cancelledIn.length}`;
+    const job = { execution: () => executionOf(id) };
+    const keys: string[] = [];
+    const failIn = async (step: string, error: Error) => {
+      if (step === cancelledIn) {
+        await cancel(job);
+      }
+      throw error;
+    };
+    const handler = checkoutHandler({
+      charge: () => Promise.resolve(),
+      ship: () => failIn("ship", new NonRetryable("no courier")),
+      refund: async (_, { idempotencyKey }) => (keys.push(idempotencyKey) === 1 ? failIn("refund", new Error("down")) : undefined),
+    });
+    t.after(server.work({ queues: ["default"] }, route(handler), { forceReplay: true }));
+    await checkout.enqueue(client, id, { id });
+    await client.signalJob(id, "packed");
+    await server.advance(1000);
+    if (cancelledIn.endsWith("delay")) {
+      await cancel(job);
+    }
+    await server.advance(600_000);
+    assert.deepEqual([keys, await isCancelled(job)], [[keys[0], keys[0]], true]);
+  });
+}
+
+for (const name of ["refund", `x${"é".repeat(63)}y`]) {
+  test(`calls that threw Cancelled can be made again, and throw it in every replay (${name.length} characters)`, async (t) => {
+    const traces = new Set<string>();
+    let calls = 0;
+    const finish = (call: () => Promise<unknown>) =>
+      call().then(
+        () => "once",
+        (error: Error) => (error instanceof Cancelled ? call().then(() => "again") : Promise.reject(error)),
+      );
+    const body: Body = async (e) => {
+      const refund = () => e.run(name, () => assert.notEqual(++calls, 1), { initialBackoffMs: 60_000 });
+      traces.add((await Promise.all([finish(refund), finish(() => e.sleep("nap", 60_000))])).join());
+      await e.sleep("settle", 60_000);
+    };
+    const job = await launch(t, routesOf(body), parent, {}, options);
+    await cancel(job);
+    await server.advance(600_000);
+    assert.deepEqual([[...traces], calls, await isCancelled(job), job.warnings], [["again,again"], 2, true, []]);
+  });
+}

@@ -153,6 +153,9 @@ func (c *Call) takeName() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := a.view.record(c.name)
+	if r.isCancelled && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN {
+		r = a.view.record(repetitionOf(c.name))
+	}
 	switch {
 	case r.isTaken && c.kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT:
 		return errors.New(`the name was used twice in one attempt; to wait for the same signal in a loop, give each wait ` +
@@ -169,6 +172,13 @@ func (c *Call) takeName() error {
 	return nil
 }
 
+// repetitionOf returns the name of the entry for a step that is made again after ErrCancelled. If the step finished its first entry,
+// a replay would return that outcome instead of ErrCancelled.
+func repetitionOf(name string) string {
+	name += " (again)"
+	return strings.ToValidUTF8(name[max(0, len(name)-maxNameBytes):], "")
+}
+
 func isName(name string) bool {
 	return name != "" && len(name) <= maxNameBytes && utf8.ValidString(name) && !strings.ContainsFunc(name, unicode.IsControl)
 }
@@ -177,7 +187,8 @@ func kindName(kind carillonv1.JournalKind) string {
 	return strings.ToLower(strings.TrimPrefix(kind.String(), "JOURNAL_KIND_"))
 }
 
-// End ends the call, and returns when it is the goroutine's turn to continue. If the call has stored nothing, its name may be used again.
+// End ends the call, and returns when it is the goroutine's turn to continue. If the call has stored nothing or was cancelled, its
+// name may be used again.
 func (c *Call) End() {
 	a := c.attempt
 	a.mu.Lock()
@@ -186,8 +197,12 @@ func (c *Call) End() {
 		a.decide(c, nil)
 		_ = c.block()
 	}
-	if c.own != nil && c.own.entry == nil {
+	switch isCancelled := errors.Is(c.result, ErrCancelled); {
+	case c.own == nil:
+	case c.own.entry == nil, isCancelled && c.isWait:
 		c.own.isTaken = false
+	case isCancelled:
+		c.own.isCancelled = true
 	}
 	a.endTask()
 }
@@ -306,7 +321,7 @@ func (c *Call) write(item *carillonv1.RecordJournalItem) error {
 	a.advance()
 	a.mu.Unlock()
 
-	item.Name = c.name
+	item.Name = c.own.name
 	result, isPermanent, err := a.scope.Record(item)
 	if err != nil {
 		return c.lockAndFail(err, isPermanent)

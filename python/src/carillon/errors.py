@@ -76,7 +76,10 @@ class StepFailed(Exception):
 
 
 class Cancelled(Exception):
-    """A job with cleanup_timeout was cancelled. Its task may make further durable calls, and the job then ends as cancelled."""
+    """A job with cleanup_timeout was cancelled. Its task may make further durable calls, and the job then ends as cancelled.
+
+    The call that raised it can be made again under the same name, as a compensation should be.
+    """
 
 
 class ResultTruncated(Exception):

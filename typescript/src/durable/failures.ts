@@ -12,9 +12,9 @@ export class Failures {
 
   constructor(private readonly calls: Calls) {}
 
-  throwIfFailed(entry: JournalEntry): void {
+  throwIfFailed(step: string, entry: JournalEntry): void {
     if (entry.state === JournalState.FAILED) {
-      const { name: step, error, errorType, failures: attempts, timedOut } = entry;
+      const { error, errorType, failures: attempts, timedOut } = entry;
       const failure = new StepFailed({ step, error, errorType, attempts, timedOut });
       this.#latest.set(failure, entry);
       throw failure;

@@ -36,6 +36,10 @@ export class Journal {
   readonly #functions: Functions;
   readonly #failures: Failures;
   readonly #children = new Map<Child, Decode>();
+  /** The steps that have thrown Cancelled with a pending entry. */
+  readonly #cancelledSteps = new Set<string>();
+  /** The sleeps and waits that have thrown it. Each may use its name once more. */
+  readonly #cancelledWaits = new Set<string>();
   #loaded: Promise<void> | undefined;
 
   constructor(delivery: Delivery, store: JournalStore, runtime: DurableRuntime | undefined) {
@@ -60,20 +64,23 @@ export class Journal {
     });
   }
 
-  async run(name: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
+  async run(step: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
+    const name = this.#cancelledSteps.has(step) ? repetitionOf(step) : step;
     await this.#use(name, JournalKind.RUN);
-    const work = async () => this.#record(name, await this.#functions.call(name, fn, policy));
+    const work = async () => this.#record(name, await this.#functions.call(step, name, fn, policy));
     try {
       await this.#sequencer.receive({ kind: "step", names: () => [name], work });
     } catch (error) {
-      if (!this.calls.ending && !(error instanceof Cancelled)) {
+      if (error instanceof Cancelled) {
+        this.#cancelledSteps.add(step);
+      } else if (!this.calls.ending) {
         this.#replay.usedNames.delete(name);
         this.#failures.noteUnrecorded(name);
       }
       throw error;
     }
     const entry = this.#entries.get(name)!;
-    this.#failures.throwIfFailed(entry);
+    this.#failures.throwIfFailed(step, entry);
     return this.#decode(entry, this.#fromJson);
   }
 
@@ -197,7 +204,14 @@ export class Journal {
       }
     };
     const names = () => [name, this.#entries.get(name)?.finishedChild ?? ""].filter(Boolean);
-    await this.#sequencer.receive({ kind: "wait", names, work });
+    try {
+      await this.#sequencer.receive({ kind: "wait", names, work });
+    } catch (error) {
+      if (error instanceof Cancelled) {
+        this.#cancelledWaits.add(name);
+      }
+      throw error;
+    }
     return this.#entries.get(name)!;
   }
 
@@ -207,7 +221,7 @@ export class Journal {
       const wanted = `a name of 1 to ${maxNameBytes} bytes without control characters`;
       throw this.calls.refuse(`a durable step needs ${wanted}, not ${JSON.stringify(name)}`);
     }
-    if (this.#replay.usedNames.has(name)) {
+    if (this.#replay.usedNames.has(name) && !this.#cancelledWaits.delete(name)) {
       const remedy =
         kind === JournalKind.WAIT
           ? `to wait for a signal again, give each wait its own name, as in waitAny(\`${name} \${round}\`, ["${name}"])`
@@ -251,6 +265,15 @@ export class Journal {
     }
     return value;
   };
+}
+
+/**
+ * Returns the name of the entry for a step that is made again after `Cancelled`. If the step finished its first entry, a replay would
+ * return that outcome instead of throwing.
+ */
+function repetitionOf(step: string): string {
+  const end = new TextEncoder().encode(`${step} (again)`).slice(-maxNameBytes);
+  return new TextDecoder().decode(end).replace(/^\uFFFD+/, "");
 }
 
 function duration(ms: number) {

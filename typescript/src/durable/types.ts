@@ -105,7 +105,8 @@ export class StepFailed extends Error {
 
 /**
  * Thrown by the durable calls that are waiting when a job with `cleanupTimeout` is cancelled, or else by the next one. Later calls work as
- * usual, so the handler can clean up. However it ends, the execution ends as cancelled.
+ * usual, so the handler can clean up. However it ends, the execution ends as cancelled. The call that threw it can be made again under the
+ * same name, as a compensation should be.
  */
 export class Cancelled extends Error {
   override readonly name = "Cancelled";

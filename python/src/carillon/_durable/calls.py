@@ -26,6 +26,7 @@ from .._wire import MAX_RESULT, Duration, Message, duration, timestamp, to_base6
 from ..errors import JobFailed, ResultTruncated, ResultUnavailable, StepFailed
 from . import branches
 from .journal import Failure, Journal, Suspended
+from .names import MAX_NAME_BYTES
 from .policy import Policy, TimedOut, time_limit
 from .requests import Kind, Permit, Reply, Request
 from .scheduler import Scheduler
@@ -37,7 +38,6 @@ R_co = TypeVar("R_co", covariant=True)
 
 _CHILD_FAILURES = {"JOURNAL_STATE_FAILED": "dead", "JOURNAL_STATE_CANCELLED": "cancelled"}
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
-_MAX_NAME_BYTES = 128
 _UNDECLARED_ADVICE = "give the step a function with a return annotation, which a lambda cannot have"
 
 _enclosing: contextvars.ContextVar[FunctionCall] = contextvars.ContextVar("carillon.durable")
@@ -120,7 +120,7 @@ class Call:
         with self._in_progress(Request("run", name)):
             reply = await self._exchange(self._scheduler.submit)
             while isinstance(reply, Permit):
-                item = await self._try(function, hint, policy, reply.attempt)
+                item = await self._try(name, function, hint, policy, reply.attempt)
                 reply = await self._exchange(functools.partial(self._scheduler.report, item=item))
         (entry,) = reply
         if entry["state"] == "JOURNAL_STATE_FAILED":
@@ -152,7 +152,7 @@ class Call:
             entry = await self._outcome_of("child", name, job._as_child)
         except ValueError as error:
             self._journal.fail(Failure.PERMANENT, f"the durable step {name!r} failed: {error}")
-        return Child(self._scheduler, name, job.result_type, entry["childJobId"])
+        return Child(self._scheduler, entry["name"], job.result_type, entry["childJobId"])
 
     async def result(self, child: Child[R]) -> R:
         (outcome,) = await self.gather([child])
@@ -206,7 +206,7 @@ class Call:
             raise Interrupted(journal.error)
         if journal.is_closed:
             raise Suspended if journal.snoozed else Interrupted("a durable step cannot begin after its task has returned")
-        is_valid = isinstance(name, str) and _NAME.fullmatch(name) and len(name.encode()) <= _MAX_NAME_BYTES
+        is_valid = isinstance(name, str) and _NAME.fullmatch(name) and len(name.encode()) <= MAX_NAME_BYTES
         if not is_valid and self._request.kind != "results":
             journal.fail(Failure.PERMANENT, f"a durable step's name must be 1 to 128 bytes without control characters, not {name!r:.200}")
         failed, journal.last_error = journal.last_error, None
@@ -252,10 +252,10 @@ class Call:
 
         return _background.run(exchange())
 
-    async def _try(self, function: Callable[[], Any], hint: Any, policy: Policy | None, attempt: int) -> Message:
+    async def _try(self, name: str, function: Callable[[], Any], hint: Any, policy: Policy | None, attempt: int) -> Message:
         """Calls a function once, and returns the item to record. It raises the errors that are not recorded."""
         self._journal.raise_if_interrupted()
-        name, began = self._request.name, time.monotonic()
+        began = time.monotonic()
         token = _enclosing.set(FunctionCall(self._journal, name))
         try:
             value = await self._invoke(function, policy.timeout if policy else None)

@@ -271,6 +271,7 @@ class Scheduler:
 
     def _cancel(self, request: Request) -> None:
         self._owes_cancellation = False
+        self.names.note_cancelled(request)
         self._cancellations.append(Cancelled("the job was cancelled"))
         self._end(request, self._cancellations[-1])
 

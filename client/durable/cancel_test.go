@@ -159,3 +159,62 @@ func TestASleepThatReturnedTheCancellationCanBeContinued(t *testing.T) {
 	f.expectEvents("repeats 1")
 	f.expectState("parent", "CANCELLED")
 }
+
+func TestAStepWithoutAnEntryDoesNotBeginAfterACancellation(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	ship := func(context.Context) (int, error) {
+		f.note("ship")
+		f.cancel()
+		return 0, io.EOF
+	}
+	f.work(func(ctx context.Context) error {
+		_ = f.step(ctx, "charge")
+		_, err := durable.Run(ctx, "ship", ship)
+		if errors.Is(err, durable.ErrCancelled) {
+			return errors.Join(f.step(ctx, "refund"), durable.Sleep(ctx, "pause", time.Hour), f.step(ctx, "notify"))
+		}
+		return err
+	})
+	f.Advance(3 * time.Hour)
+	f.expectEvents("charge", "ship", "refund", "notify")
+	f.expectState("parent", "CANCELLED")
+}
+
+func TestNewCallsReturnAKnownCancellationInEveryReplayAndCanBeMadeAgain(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	f.config.Middleware = []client.Middleware{clienttest.ForceReplays(t)}
+	step := func(ctx context.Context) error { return f.step(ctx, "refund") }
+	child := func(ctx context.Context) error {
+		started, err := durable.Start(ctx, "child", square, 2, client.Job{})
+		if err != nil {
+			return err
+		}
+		return errorOf(started.Result(ctx))
+	}
+	handler := func(ctx context.Context) error {
+		first, err := durable.Start(ctx, "first", square, 3, client.Job{Queue: "other"})
+		if err != nil {
+			return err
+		}
+		if _, err := first.Result(ctx); err != nil {
+			return err
+		}
+		steps, children := 0, 0
+		if err := durable.Parallel(ctx, finishing(&steps, step), finishing(&children, child)); err != nil {
+			return err
+		}
+		return f.step(ctx, fmt.Sprint("repeats ", steps, children)) // a replay that counted otherwise would add a step
+	}
+	stop := f.work(handler)
+	f.Advance(time.Minute)
+	stop()
+	f.config.Queues = []string{"other"}
+	f.work(handler)
+	f.Advance(time.Minute)
+	f.cancel() // after the first child has ended, and before the parent has received that
+	f.config.Queues = []string{"default"}
+	f.work(handler)
+	f.Advance(time.Hour)
+	f.expectEvents("refund", "repeats 1 1")
+	f.expectState("parent", "CANCELLED")
+}

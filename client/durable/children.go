@@ -89,7 +89,7 @@ func start[R any](ctx context.Context, name, contentType string, build func() (c
 	if err != nil {
 		return child, err
 	}
-	return Child[R]{Name: name, JobID: entry.GetChildJobId(), contentType: contentType}, nil
+	return Child[R]{Name: entry.GetName(), JobID: entry.GetChildJobId(), contentType: contentType}, nil
 }
 
 // Result returns the child's result or a [*ChildError], or [ErrSuspended] until it has ended.

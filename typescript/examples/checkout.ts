@@ -11,7 +11,7 @@ export const checkoutHandler = (shop: Record<"charge" | "ship" | "refund", Servi
     const step = (name: keyof typeof shop) =>
       execution.run(name, (idempotencyKey, signal) => shop[name](order, { idempotencyKey, signal }), policy);
     try {
-      await step("charge"); // A charge that timed out may have been made, so it is refunded too.
+      await step("charge"); // A charge that throws may have been made before a timeout or a crash, so it is refunded too.
       await Promise.race([execution.wait("packed"), execution.sleep("cutoff", 86_400_000)]);
       await step("ship");
       return "shipped";

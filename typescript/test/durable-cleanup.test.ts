@@ -8,7 +8,7 @@ import { timing } from "../src/isolate/child.js";
 import { checkout, checkoutHandler } from "../examples/checkout.js";
 import { busy, tidy } from "./durable-handlers.js";
 import { client, day, executionOf, gate, handlersUrl, jump, launch, launchWith, namesOf, parent, routesOf } from "./durable-jobs.js";
-import { server, type Body } from "./durable-jobs.js";
+import { server, square, type Body } from "./durable-jobs.js";
 import { eventually, quiet } from "./server.js";
 
 timing.killAfterMs = 120_000;
@@ -191,15 +191,17 @@ for (const cancelledIn of ["ship", "refund", "the refund's retry delay"]) {
   });
 }
 
+/** Makes a call again if it throws Cancelled, and reports whether it did. */
+const finish = (call: () => Promise<unknown>) =>
+  call().then(
+    () => "once",
+    (error: Error) => (error instanceof Cancelled ? call().then(() => "again") : Promise.reject(error)),
+  );
+
 for (const name of ["refund", `x${"é".repeat(63)}y`]) {
   test(`calls that threw Cancelled can be made again, and throw it in every replay (${name.length} characters)`, async (t) => {
     const traces = new Set<string>();
     let calls = 0;
-    const finish = (call: () => Promise<unknown>) =>
-      call().then(
-        () => "once",
-        (error: Error) => (error instanceof Cancelled ? call().then(() => "again") : Promise.reject(error)),
-      );
     const body: Body = async (e) => {
       const refund = () => e.run(name, () => assert.notEqual(++calls, 1), { initialBackoffMs: 60_000 });
       traces.add((await Promise.all([finish(refund), finish(() => e.sleep("nap", 60_000))])).join());
@@ -211,3 +213,62 @@ for (const name of ["refund", `x${"é".repeat(63)}y`]) {
     assert.deepEqual([[...traces], calls, await isCancelled(job), job.warnings], [["again,again"], 2, true, []]);
   });
 }
+
+test("a step without an entry does not begin after a cancellation", async (t) => {
+  const ran: string[] = [];
+  const ship = async (e: Execution) => {
+    ran.push("ship");
+    await client.executions.cancelExecution({ id: e.id });
+    throw new Error("down");
+  };
+  const body = (e: Execution) => e.run("charge", () => 1).then(() => e.run("ship", () => ship(e)));
+  const job = await launch(t, routesOf(withCleanup(body, ran)), parent, {}, options);
+  await server.advance(600_000);
+  assert.deepEqual([ran, await isCancelled(job)], [["ship", "refund", "notify"], true]);
+});
+
+test("new calls throw a known cancellation in every replay, and can be made again", async (t) => {
+  const traces = new Set<string>();
+  let refunds = 0;
+  const body: Body = async (e) => {
+    await (await e.start("first", square, 3, { queue: "first" })).result();
+    const refund = () => e.run("refund", () => ++refunds);
+    const child = async () => (await e.start("child", square, 2, { queue: e.queue })).result();
+    traces.add((await Promise.all([finish(refund), finish(child)])).join());
+    await e.sleep("settle", 60_000);
+  };
+  const work = () => server.work({ queues: ["known"] }, routesOf(body), { forceReplay: true });
+  const stop = work();
+  const { id } = await parent.enqueue(client, undefined, { queue: "known", ...options });
+  const job = { execution: () => executionOf(id) };
+  await server.advance(1000);
+  await stop();
+  t.after(server.work({ queues: ["first"] }, routesOf(body)));
+  await server.advance(1000);
+  await cancel(job); // The first child has ended, and the parent has not received that.
+  t.after(work());
+  await server.advance(600_000);
+  assert.deepEqual([[...traces], refunds, await isCancelled(job)], [["again,again"], 1, true]);
+});
+
+test("a compensation that is made again survives a cancellation that an async function has kept for later", async (t) => {
+  const refunds: string[] = [];
+  const body: Body = async (e) => {
+    const approval = (async () => void (await e.wait("never")))();
+    approval.catch(() => {}); // The test runner fails a test for a rejection that is handled late.
+    await e.run("reserve", () => 1);
+    await e.run("charge", () => client.executions.cancelExecution({ id: e.id }).then(() => 1));
+    try {
+      await approval;
+    } catch (error) {
+      if (error instanceof Cancelled) {
+        await finish(() => e.run("refund", () => refunds.push("refund")));
+        await e.sleep("settle", 60_000);
+      }
+      throw error;
+    }
+  };
+  const job = await launch(t, routesOf(body), parent, {}, options);
+  await server.advance(600_000);
+  assert.deepEqual([refunds, await isCancelled(job)], [["refund"], true]);
+});

@@ -42,7 +42,9 @@ type Call struct {
 	needs []*record
 	// isWait is set for a sleep, a wait and the results of children.
 	isWait bool
-	phase  phase
+	// isWithheld is set for a new step or child that does not begin, because the cancellation is about to be released.
+	isWithheld bool
+	phase      phase
 	// result is sent to resumed when the call's turn comes.
 	result  error
 	resumed chan error
@@ -153,7 +155,8 @@ func (c *Call) takeName() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := a.view.record(c.name)
-	if r.isCancelled && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN {
+	isEffect := c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN || c.kind == carillonv1.JournalKind_JOURNAL_KIND_CHILD
+	if r.isCancelled && isEffect {
 		r = a.view.record(repetitionOf(c.name))
 	}
 	switch {
@@ -172,8 +175,8 @@ func (c *Call) takeName() error {
 	return nil
 }
 
-// repetitionOf returns the name of the entry for a step that is made again after ErrCancelled. If the step finished its first entry,
-// a replay would return that outcome instead of ErrCancelled.
+// repetitionOf returns the name of the entry for a step or a child that is made again after ErrCancelled. If it used the first name,
+// a replay would return that entry's outcome instead of ErrCancelled.
 func repetitionOf(name string) string {
 	name += " (again)"
 	return strings.ToValidUTF8(name[max(0, len(name)-maxNameBytes):], "")
@@ -199,10 +202,10 @@ func (c *Call) End() {
 	}
 	switch isCancelled := errors.Is(c.result, ErrCancelled); {
 	case c.own == nil:
-	case c.own.entry == nil, isCancelled && c.isWait:
-		c.own.isTaken = false
-	case isCancelled:
+	case isCancelled && !c.isWait:
 		c.own.isCancelled = true
+	case isCancelled, c.own.entry == nil:
+		c.own.isTaken = false
 	}
 	a.endTask()
 }
@@ -302,7 +305,13 @@ func (c *Call) prepare() (isNew bool, err error) {
 		c.own.isTaken = false // the cleanup may use the name, also in a replay
 		return false, ErrCancelled
 	}
-	return c.own.entry == nil && !c.isParked(), nil
+	isNew = c.own.entry == nil && !c.isParked()
+	if isNew && !c.isWait && a.view.cancellation != nil && !a.order.isCancelled {
+		// Earlier outcomes are released first. The name never gets an entry, so every replay stops here too.
+		c.isWithheld = true
+		return false, c.awaitOutcome()
+	}
+	return isNew, nil
 }
 
 func (c *Call) entry() *carillonv1.JournalEntry {
@@ -433,4 +442,4 @@ func (c *Call) isRetrying() bool {
 }
 
 // isInterruptible reports whether a cancellation or a lost race ends the call. Other calls have had an effect, and return it.
-func (c *Call) isInterruptible() bool { return c.isWait || c.isRetrying() }
+func (c *Call) isInterruptible() bool { return c.isWait || c.isWithheld || c.isRetrying() }

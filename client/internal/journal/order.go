@@ -135,7 +135,7 @@ func (a *Attempt) knowsAllBefore(order uint32) bool {
 	mustPoll := false
 	for _, calls := range [][]*Call{a.suspended, a.blocked} {
 		for _, c := range calls {
-			if c.phase == running || c.phase == awaitingRoom || c.isRetrying() || c.isParked() {
+			if c.phase == running || c.phase == awaitingRoom || c.isRetrying() || c.isWithheld || c.isParked() {
 				continue // only a later write can finish these
 			}
 			if _, ok := c.order(); ok {

@@ -25,7 +25,7 @@ type record struct {
 	isOverdue bool
 	// isRequested is set once the handler has used the name, and isTaken while it must not use it again.
 	isRequested, isTaken bool
-	// isCancelled is set for a pending step that has returned ErrCancelled.
+	// isCancelled is set for an unfinished step, or a child that was not started, that has returned ErrCancelled.
 	isCancelled bool
 	// failedAfter is the value of Attempt.begun when the handler received the failure of the step.
 	failedAfter int

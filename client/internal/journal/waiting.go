@@ -138,7 +138,7 @@ func (a *Attempt) suspend() {
 			a.fail(c.named(err), true)
 			return
 		}
-		if !c.isParked() {
+		if !c.isWithheld && !c.isParked() {
 			a.suspended = append(a.suspended, c)
 		}
 		c.branch.current().isSuspended = true
@@ -186,7 +186,7 @@ func (a *Attempt) poll(wait time.Duration) {
 	isEnough := current != nil && (wait > 0 || !current.isLong)
 	var pending []*record
 	for _, c := range slices.Concat(a.suspended, a.blocked) {
-		if c.isBusy() || c.phase == running || c.phase == awaitingRoom || c.isParked() {
+		if c.isBusy() || c.phase == running || c.phase == awaitingRoom || c.isWithheld || c.isParked() {
 			continue
 		}
 		for _, r := range c.needs {

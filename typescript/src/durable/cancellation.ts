@@ -16,7 +16,7 @@ export class Cancellation {
 
   /** Returns the requests that throw it now. The others are steps in progress, which are not retried if they fail. */
   release(order: number, requests: Request[]): Request[] {
-    const waiting = requests.filter((request) => request.isWait || request.wasDelayedAt(order));
+    const waiting = requests.filter((request) => request.isWait || request.isWithheld || request.wasDelayedAt(order));
     requests.forEach((request) => (request.isCancelled = true));
     if (waiting.length === 0) {
       this.#state = "deferred";

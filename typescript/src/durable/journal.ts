@@ -36,7 +36,7 @@ export class Journal {
   readonly #functions: Functions;
   readonly #failures: Failures;
   readonly #children = new Map<Child, Decode>();
-  /** The steps that have thrown Cancelled with a pending entry. */
+  /** The steps and starts of children that have thrown Cancelled after taking their names. */
   readonly #cancelledSteps = new Set<string>();
   /** The sleeps and waits that have thrown it. Each may use its name once more. */
   readonly #cancelledWaits = new Set<string>();
@@ -65,7 +65,7 @@ export class Journal {
   }
 
   async run(step: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
-    const name = this.#cancelledSteps.has(step) ? repetitionOf(step) : step;
+    const name = this.#entryName(step);
     await this.#use(name, JournalKind.RUN);
     const work = async () => this.#record(name, await this.#functions.call(step, name, fn, policy));
     try {
@@ -98,7 +98,8 @@ export class Journal {
     return entry && { name: entry.receivedSignal, payload: this.#decode(entry, decode) };
   }
 
-  async start(name: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
+  async start(step: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
+    const name = this.#entryName(step);
     await this.#use(name, JournalKind.CHILD);
     const work = async () => {
       this.#replay.usedNames.delete(name); // The name stays free if the kind refuses the argument.
@@ -106,7 +107,14 @@ export class Journal {
       this.#replay.usedNames.add(name);
       return this.#record(name, { case: "child", value });
     };
-    await this.#sequencer.receive({ kind: "start", names: () => [name], work });
+    try {
+      await this.#sequencer.receive({ kind: "start", names: () => [name], work });
+    } catch (error) {
+      if (error instanceof Cancelled) {
+        this.#cancelledSteps.add(step);
+      }
+      throw error;
+    }
     const result = () => this.begin(async () => (await this.outcomes([child], "child"))[0]!.result());
     const child: Child = { name, jobId: this.#entries.get(name)!.childJobId, result };
     this.#children.set(child, decode);
@@ -151,6 +159,10 @@ export class Journal {
     if (failure && this.#loaded) {
       this.#delivery.failedStep = this.#failures.unhandledStep(failure.error, this.#replay.unused());
     }
+  }
+
+  #entryName(step: string): string {
+    return this.#cancelledSteps.has(step) ? repetitionOf(step) : step;
   }
 
   #namesOf(children: readonly Child[]): string[] {
@@ -268,8 +280,8 @@ export class Journal {
 }
 
 /**
- * Returns the name of the entry for a step that is made again after `Cancelled`. If the step finished its first entry, a replay would
- * return that outcome instead of throwing.
+ * Returns the name of the entry for a step or a child that is made again after `Cancelled`. If it used the first name, a replay would
+ * return that entry's outcome instead of throwing.
  */
 function repetitionOf(step: string): string {
   const end = new TextEncoder().encode(`${step} (again)`).slice(-maxNameBytes);

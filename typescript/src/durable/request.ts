@@ -17,6 +17,8 @@ export class Request {
   resolve!: () => void;
   reject!: (error: unknown) => void;
   isWorking = false;
+  /** Whether it is a new step or child that does not begin, because the cancellation is about to be released. */
+  isWithheld = false;
   /** Whether the handler has received a cancellation since it made the call. */
   isCancelled = false;
   /** Whether the handler has received another outcome since then, which may have won a race against this one. */
@@ -73,6 +75,7 @@ export class Request {
   }
 
   unfinishedNames(): string[] {
-    return this.order() === undefined ? this.demand.names().filter((name) => !this.entries.get(name)?.finishOrder) : [];
+    const isPending = !this.isWithheld && this.order() === undefined;
+    return isPending ? this.demand.names().filter((name) => !this.entries.get(name)?.finishOrder) : [];
   }
 }

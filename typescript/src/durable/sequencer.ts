@@ -45,7 +45,11 @@ export class Sequencer {
     const request = new Request(demand, this.entries);
     this.#requests.add(request);
     if (demand.work && !this.entries.get(request.name)) {
-      this.#work(request);
+      // The name of a withheld call never gets an entry, so every replay withholds it too.
+      request.isWithheld = !request.isWait && this.entries.cancellation !== undefined && !this.cancellation.isReleased;
+      if (!request.isWithheld) {
+        this.#work(request);
+      }
     }
     this.#waiter.noteProgress();
     this.#wake();

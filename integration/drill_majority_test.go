@@ -142,6 +142,13 @@ func awaitVoters(t *testing.T, socket string) {
 		res, err := etcd.MemberList(ctx)
 		return err == nil && len(res.Members) == 3 && !slices.ContainsFunc(res.Members, func(m *etcdserverpb.Member) bool { return m.GetIsLearner() })
 	})
+	// A member stores its commit index only together with a later entry. This request adds one, and changes nothing.
+	await(t, "etcd has logged a later entry", func() bool {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		_, err := etcd.Delete(ctx, "no-such-key")
+		return err == nil
+	})
 	if err := etcd.Close(); err != nil {
 		t.Error(err)
 	}

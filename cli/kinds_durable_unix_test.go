@@ -45,7 +45,7 @@ func createSuspended(c *kindCell, due time.Time) *carillonv1.Execution {
 // createChild creates a job whose parent, in a third queue, waits for it.
 func createChild(c *kindCell, due time.Time) *carillonv1.Execution {
 	c.do("jobs create --queue p-$TENANT")
-	c.deadAdvice = c.expand("jobs explain --tenant $TENANT --execution")
+	c.deadAdvice = "its parent gets the result"
 	c.suspendIn(c.expand("p-$TENANT"), func(ctx context.Context) error {
 		child, err := durable.StartJob[any](ctx, "child", client.Job{
 			Queue: c.vars["A"], Schedule: client.At(due), Payload: []byte("old"), Labels: map[string]string{"team": "x"},

@@ -93,8 +93,6 @@ var kindExceptions = []kindException{
 	// A suspended job has started, so it keeps its definition, and an export of all jobs leaves it out.
 	{flag: "suspended", in: "update|edit and apply", refuses: "has started"},
 	{flag: "suspended", in: "delete and apply", refuses: "contain no jobs", runs: noRuns},
-	// The parent has recorded the failure.
-	{flag: "^child", in: "requeue (elsewhere )?when", warns: "does not reach its parent"},
 }
 
 func TestEveryOperationWorksOnEveryKindOfJob(t *testing.T) {

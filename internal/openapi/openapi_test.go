@@ -249,6 +249,7 @@ func callWorkers(c *checker) {
 	item := fmt.Sprintf(`{"executionId": %q, %s, `, strings.TrimPrefix(execution, "/v1/executions/"), token)
 	c.ok("POST /v1/workers/journal", `{"items": [`+item+`"name": "a", "run": {"resultJson": [1]}}, `+item+`"name": "b", "sleep": {"duration": "86400s"}}]}`)
 	c.ok("POST "+execution+"/load-journal", `{`+token+`, "payloadFormat": "PAYLOAD_FORMAT_JSON"}`)
+	c.ok("POST "+execution+"/await-journal", `{`+token+`, "names": ["a", "b"], "payloadFormat": "PAYLOAD_FORMAT_JSON"}`)
 	c.ok("POST "+execution+"/complete", `{`+token+`, "snoozed": {"awaits": ["b"]}}`)
 	c.ok("POST "+execution+"/signal", `{"name": "approved", "payloadJson": true}`)
 	c.ok("POST /v1/jobs/sleeps/signal", `{"name": "paid"}`)

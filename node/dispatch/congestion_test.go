@@ -73,7 +73,8 @@ func TestDueJobsOfABusyNodeAreAnOverrunAfterASecond(t *testing.T) {
 func TestScarceWorkersAreNoCongestionHoweverMuchTheyTake(t *testing.T) {
 	inWorld(t, 4, dispatch.Config{}, func(t *testing.T, w *world) {
 		w.flood(12_000, turnTime)
-		w.take(4, 1000, slowTurn)
+		// A claim that arrives during the spill can pause it until the next claim, so allow for several. They take only 8,000 jobs.
+		w.take(8, 1000, slowTurn)
 		if n := w.rowsOf(fsm.KindReady) + w.rowsOf(fsm.KindLeased); n != 12_000 {
 			t.Errorf("%d have fired, and take turns", n)
 		}

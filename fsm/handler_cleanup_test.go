@@ -358,7 +358,7 @@ func TestARequeueDoesNotContinueAStepThatHasCleanedUp(t *testing.T) {
 	r.requeueByID(RunID(step))
 	r.expectLeases()
 	r.expectEnd(RunID(step), "dead", "step only failed: cancelled: "+
-		"its handler was told to clean up, so it cannot continue; repeat the step with repeat_steps (--repeat-step)")
+		"its handler has begun to clean up after a cancellation, so it cannot continue; repeat the step with repeat_steps (--repeat-step)")
 	r.must(requeueWith(RunID(step), &storagev1.DeadLetterOrder{RepeatSteps: []string{"only"}}))
 	r.write(r.leaseOnly(), durableRun("charge", "again"), "done")
 }

@@ -68,7 +68,7 @@ type fakeShard struct {
 	state   memoryState
 	machine *fsm.Machine
 	index   uint64
-	// journals, if set, is told of changes to journals.
+	// journals, if set, is notified of changes to journals.
 	journals *journalwatch.Watcher
 }
 

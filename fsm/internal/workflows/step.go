@@ -15,7 +15,7 @@ import (
 )
 
 // errorCleanedUp is the error of a requeued item that had begun to clean up. It is stored, so changing it needs a new level.
-const errorCleanedUp = "its handler was told to clean up, so it cannot continue; repeat the step with repeat_steps (--repeat-step)"
+const errorCleanedUp = "its handler has begun to clean up after a cancellation, so it cannot continue; repeat the step with repeat_steps (--repeat-step)"
 
 // step is one step during a pass.
 type step struct {

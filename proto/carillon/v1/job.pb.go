@@ -1187,7 +1187,7 @@ type JobSpec struct {
 	// and becomes a dead letter. Its cleanup steps get the same time again, or at least 5 minutes. Default: no limit.
 	RunTimeout *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	// Lets a handler with durable steps clean up when its execution is cancelled, for at most this long: 1 s to 30 days. A suspended
-	// execution resumes, its handler is told of the cancellation and may run further steps, and it ends as cancelled. Default: no cleanup.
+	// execution resumes, its handler receives the cancellation and may run further steps, and it ends as cancelled. Default: no cleanup.
 	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

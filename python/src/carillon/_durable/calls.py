@@ -273,7 +273,7 @@ class Call:
         return {"run": run | {"policy": policy.message} if policy else run}
 
     def _raise_if_stopped(self) -> None:
-        """A function that was told to stop has not failed, whatever it raises."""
+        """A function that was interrupted has not failed, whatever it raises."""
         self._journal.raise_if_interrupted()
 
     async def _invoke(self, function: Callable[[], Any], timeout: float | None) -> object:

@@ -3,7 +3,6 @@ package jobtitle
 import (
 	"bytes"
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/idhash"
 	"github.com/carillon-scheduler/carillon/internal/jobid"
+	"github.com/carillon-scheduler/carillon/internal/taskname"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -18,9 +18,9 @@ import (
 // A crontab's command is only in its job's payload, where it is protected. These mark such a job.
 const (
 	// CronQueuePrefix begins the queues of carillon cron, whose payloads are commands.
-	CronQueuePrefix = "cron@"
+	CronQueuePrefix = taskname.CronQueuePrefix
 	// ScriptType is the content type of the scripts that carillon convert writes, whose last line is the command.
-	ScriptType = "text/x-shellscript"
+	ScriptType = taskname.ScriptType
 	// OriginLabel holds the result of FormatOrigin.
 	OriginLabel = "carillon/origin"
 )
@@ -32,9 +32,6 @@ const (
 	maxPathBytes = 230
 	ellipsis     = "…"
 )
-
-// convertedID matches the end of an id that carillon convert has derived from a command.
-var convertedID = regexp.MustCompile(`-[0-9a-f]{8}(-[0-9]+)?$`)
 
 // Definition is what a summary is made from.
 type Definition struct {
@@ -51,16 +48,13 @@ type Definition struct {
 }
 
 // IsCommand reports whether the job was made from a line of a crontab.
-func (d *Definition) IsCommand() bool {
-	return d.ContentType == "text/plain" && strings.HasPrefix(d.Queue, CronQueuePrefix) || d.ContentType == ScriptType && convertedID.MatchString(d.ID)
-}
+func (d *Definition) IsCommand() bool { return taskname.IsCommand(d.ID, d.Queue, d.ContentType) }
 
 func (d *Definition) command() string {
 	if !d.IsCommand() {
 		return ""
 	}
-	script := bytes.TrimSpace(d.Payload)
-	return string(script[bytes.LastIndexByte(script, '\n')+1:])
+	return taskname.Command(d.Payload)
 }
 
 // key returns the key whose tag begins the id, or "".

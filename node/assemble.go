@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -65,6 +66,7 @@ type services struct {
 	leases   *control.Keeper
 	ahead    *store.Ahead
 	expander *expand.Expander
+	growth   eventlog.Growth
 
 	admission   *admission.Controller
 	settings    *maintenance.Settings
@@ -156,6 +158,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
 		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(), ClusterID: n.dir.Ident().ClusterID,
 		StorageFull: s.admission.StorageFull, CountLogLines: s.metrics.CountLogLines, Journals: &s.gateway.Journals,
+		Growth:             &s.growth,
 		TracerProvider:     n.cfg.TracerProvider,
 		KeepsZeroDelay:     func() bool { return !n.cfg.virtual() && s.levels.Reached(fsm.ZeroDelayLevel) },
 		AcceptsOrderedKeys: func() bool { return s.levels.Reached(jobid.KeyLevel) },
@@ -314,6 +317,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		return err
 	}
 	s.expander = expand.New(expanding, expandHost{host})
+	hosting.OnRead, hosting.OnAdvanced = local.Dispatcher.NoteRead, s.growth.Report
 	hosting.Room = admission.Regulator(local)
 	hosting.Planner = quarantinePlanner{local.Dispatcher, local}
 	local.Host, err = replica.NewHost(hosting, engine, replicas)

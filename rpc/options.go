@@ -12,6 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/roster"
@@ -57,6 +58,8 @@ type Options struct {
 	Workers *roster.Table
 	// Journals wakes the calls that wait for a journal. By default nothing does, and they notice a change within a second.
 	Journals *journalwatch.Watcher
+	// Growth wakes the calls that wait for a result. By default nothing does, and they poll at least every 50 ms.
+	Growth *eventlog.Growth
 	// ClusterWorkers returns the workers of every node. The default lists only those in Workers.
 	ClusterWorkers func(context.Context) []roster.Report
 	// Throughput returns every node's report of recent activity. GetThroughput fails with failed_precondition if it is nil.
@@ -125,6 +128,7 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	opts.Metrics = cmp.Or[Metrics](opts.Metrics, noMetrics{})
 	opts.Calendar = cmp.Or(opts.Calendar, schedule.Builtin())
 	opts.Workers = cmp.Or(opts.Workers, &roster.Table{})
+	opts.Growth = cmp.Or(opts.Growth, &eventlog.Growth{})
 	opts.Journals = cmp.Or(opts.Journals, &journalwatch.Watcher{})
 	opts.Authenticator = cmp.Or[access.Authenticator](opts.Authenticator, guard.Unguarded{})
 	opts.Limiter = cmp.Or[access.Limiter](opts.Limiter, guard.Unguarded{})

@@ -65,6 +65,7 @@ func newServices(b Backend, opts Options) *services {
 	shards := propose.Client{Sharding: b, Viewer: b, Proposer: b}
 	eval := &timetable.Evaluator{Calendar: opts.Calendar, Slots: timetable.NewEvalSlots(), MaxFires: uint64(opts.MaxFiresPerDay)}
 	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(b, opts.ClusterID), opts.Logger
+	eventLog.Follow(opts.Growth)
 	consumers := opts.Consumers
 	if opts.Access != nil {
 		consumers = events.TokenGrantStore{ConsumerStore: consumers, Records: opts.Access}

@@ -178,6 +178,10 @@ func (n *node) start() {
 	}
 	cfg := n.c.replicaSettings()
 	cfg.Store, cfg.OpenMachine = n.store, n.openMachine
+	cfg.OnRead = func(shard uint32) {
+		n.dispatcher.real.NoteRead(shard)
+		n.dispatcher.look()
+	}
 	core, err := replica.New(cfg, n.beginRun(), states)
 	if err != nil {
 		n.c.fail("%s: start: %w", n.name, err)

@@ -114,6 +114,8 @@ func (w *waiter) sleep(ctx context.Context, wait Wait, reread <-chan time.Time) 
 		select {
 		case <-w.ticks:
 			w.watch.pollJobs(ctx)
+		case <-w.watch.grown:
+			w.watch.pollJobs(ctx)
 		case err := <-w.woken:
 			if wait.Stale && isUnavailable(err) {
 				return nil

@@ -87,6 +87,25 @@ func TestAWaitLeavesNothingBehindHoweverItEnds(t *testing.T) {
 	}
 }
 
+func TestAWaitReadsNewEntriesAsSoonAsTheyAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, growth, result := &quietShards{LiveMap: shard.NewLiveMap(shard.EvenMap(1, 1))}, &Growth{}, make(chan error)
+		r := NewReader(s, "id")
+		r.Follow(growth)
+		go func() {
+			result <- r.Await(t.Context(), Subject{Job: fsm.JobRef{Tenant: "a", JobID: "b"}}, Wait{Timeout: time.Minute},
+				func(fsm.Reader) (bool, error) { return false, nil })
+		}()
+		synctest.Wait()
+		reportedAt := time.Now()
+		s.damaged.Store(true) // the new entry ends the wait with an error
+		growth.Report(1)
+		if err := <-result; !shard.IsCorrupt(err) || time.Since(reportedAt) != 0 {
+			t.Errorf("the wait ended after %v with %v", time.Since(reportedAt), err)
+		}
+	})
+}
+
 func TestAReplicaThatIsNotAheadOfTheFirstReadCannotEndAWait(t *testing.T) {
 	s := &quietShards{LiveMap: shard.NewLiveMap(shard.EvenMap(1, 1))}
 	s.damaged.Store(true) // the log ends at offset 1

@@ -49,6 +49,9 @@ func NewReader(shards shard.Source, clusterID string) *Reader {
 	return &Reader{shards: shards, cluster: xxhash.Sum64String(clusterID), watcher: newWatcher(shards)}
 }
 
+// Follow makes calls of Await read a shard as soon as growth reports new entries. It must be called before them.
+func (r *Reader) Follow(growth *Growth) { r.watcher.growth = growth }
+
 // Start says where reading begins. The zero value is the end of the log.
 type Start struct {
 	Oldest bool

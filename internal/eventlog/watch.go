@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -23,8 +24,9 @@ const (
 	// pollPerShard on average. Both are real time, even on a virtual clock.
 	pollInterval = 50 * time.Millisecond
 	pollPerShard = time.Millisecond
-	// Many awaited jobs end within milliseconds. A shard's polls are therefore only a quarter of its newest waiter's age apart, but
-	// at least minPollInterval, and pollCostFactor times their own duration, which is long if the shard is on another node.
+	// A replica on this node reports its new entries (see Growth), but one on another node does not, and many awaited jobs end within
+	// milliseconds. A shard's polls are therefore only a quarter of its newest waiter's age apart, but at least minPollInterval, and
+	// pollCostFactor times their own duration, which is long if the shard is on another node.
 	minPollInterval = 4 * time.Millisecond
 	pollCostFactor  = 20
 	// maxWatchBytes bounds the event records of one poll. If more have been written, every waiter reads its state again.
@@ -41,7 +43,8 @@ type waitPolicy struct {
 	maxWaiters int
 	awaited    string
 	// Most polls are stale reads, which need no other node. One in every confirmInterval needs a quorum, so that a replica that
-	// is cut off is noticed. A short interval also keeps the leader announcing commits to a follower at once.
+	// is cut off is noticed. A short interval also keeps the leader announcing commits to a follower at once, and keeps it from
+	// delaying completions.
 	confirmInterval time.Duration
 	// maxOutage is how long the shards may lack a quorum before the waiters fail and can try another node.
 	maxOutage time.Duration
@@ -60,9 +63,10 @@ var ErrStopped = &shard.Unavailable{Reason: "the node is shutting down", RetryAf
 //
 // Calls that wait for the same shards share a watch: there is one for the whole stream, and one for each shard with awaited jobs,
 // so that a slow shard does not delay the results of another. No goroutine runs in the background. The waiters of a watch receive
-// from one ticker, and the one that gets a tick polls for all of them. A shard without waiters is not read.
+// from one ticker and from one channel of Growth, and the one that is woken polls for all of them. A shard without waiters is not read.
 type watcher struct {
 	shards shard.Source
+	growth *Growth
 	// stream is watches[allShards]. It outlives its waiters, because calls that do not wait use its heads too.
 	stream *watch
 
@@ -74,7 +78,9 @@ type watcher struct {
 
 func newWatcher(shards shard.Source) *watcher {
 	stream := &watch{shards: shards, scope: allShards, policy: streamPolicy, from: noOffset}
-	return &watcher{shards: shards, stream: stream, waiting: map[waitPolicy]int{}, watches: map[uint32]*watch{allShards: stream}}
+	return &watcher{
+		shards: shards, growth: &Growth{}, stream: stream, waiting: map[waitPolicy]int{}, watches: map[uint32]*watch{allShards: stream},
+	}
 }
 
 // watch follows the event logs of its scope, which is one shard or allShards.
@@ -82,6 +88,9 @@ type watch struct {
 	shards shard.Source
 	scope  uint32
 	policy waitPolicy
+	// grown receives when the shard has new entries. isPollWanted is set from a call of pollJobs until a poll begins.
+	grown        chan struct{}
+	isPollWanted atomic.Bool
 
 	// polling is held during a poll, and is taken before mu. It guards the stream's cached heads, which are replaced but never
 	// modified, the shards that they belong to, and their time.
@@ -121,7 +130,7 @@ func (ws *watcher) join(scope uint32, subject Subject) (*waiter, error) {
 	defer ws.mu.Unlock()
 	w := ws.watches[scope]
 	if w == nil {
-		w = &watch{shards: ws.shards, scope: scope, policy: jobPolicy, from: noOffset, confirmedAt: time.Now()}
+		w = &watch{shards: ws.shards, scope: scope, policy: jobPolicy, grown: ws.growth.of(scope), from: noOffset, confirmedAt: time.Now()}
 	}
 	if p := w.policy; ws.waiting[p] >= p.maxWaiters {
 		reason := fmt.Sprintf("%d calls are already waiting for %s on this node", p.maxWaiters, p.awaited)
@@ -220,13 +229,20 @@ func (w *watch) readHeads(ctx context.Context, logs logSet, stale bool) []head {
 	return heads
 }
 
-// pollJobs reads a shard's new events and wakes the waiters that they concern. It does nothing while another call is polling. If
-// it fails, the next call reads the same events.
+// pollJobs reads a shard's new events and wakes the waiters that they concern. While another call is polling, it only requests
+// a further poll. If it fails, the next call reads the same events.
 func (w *watch) pollJobs(ctx context.Context) {
+	w.isPollWanted.Store(true)
 	if !w.polling.TryLock() {
 		return
 	}
-	defer w.polling.Unlock()
+	w.isPollWanted.Store(false)
+	defer func() {
+		w.polling.Unlock()
+		if w.isPollWanted.Load() {
+			signal(w.grown)
+		}
+	}()
 	if _, exists := slices.BinarySearch(w.shards.Shards(), w.scope); !exists {
 		w.wakeAll(nil) // their jobs have moved
 		return

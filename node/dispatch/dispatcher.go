@@ -81,6 +81,8 @@ type shard struct {
 	round *round
 	// backoffUntil is the earliest time for the next round, after a rejected round or one that came too early.
 	backoffUntil time.Time
+	// readAt is when the shard last had a linearizable read.
+	readAt time.Time
 }
 
 func compareShard(sh *shard, id uint32) int { return cmp.Compare(sh.id, id) }

@@ -3,6 +3,8 @@ package dispatch
 import (
 	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
 
 // maxPiggybacked bounds the commands that wait for the next entries.
@@ -17,6 +19,10 @@ type piggybacked struct {
 	expectedAt time.Time
 }
 
+func (p *piggybacked) has(shard uint32) bool {
+	return slices.ContainsFunc(p.proposals, func(one Proposal) bool { return one.Shard == shard })
+}
+
 func (p *piggybacked) take() (proposals []Proposal) {
 	proposals, p.proposals = p.proposals, nil
 	return proposals
@@ -25,10 +31,26 @@ func (p *piggybacked) take() (proposals []Proposal) {
 // Piggyback proposes commands that are not urgent, such as the completions of an idle worker. If timers will fire within
 // a tick, or a job to run now has arrived within Config.Tick, the commands wait for at most a tick for the next entries, and
 // share their messages and syncs. Otherwise they are proposed at once. They never wait in a shard where they could free the permit of
-// a limit, or if a workflow, a sequence or a parent is waiting for them.
+// a limit or where a caller may be waiting for a result (see NoteRead), or if a workflow, a sequence or a parent is waiting for them.
 func (d *Dispatcher) Piggyback(proposals []Proposal) {
 	if !d.holdForTick(proposals, d.host.Now()) {
 		d.host.ProposeAll(proposals)
+	}
+}
+
+// NoteRead reports a linearizable read of a shard, on any node. Calls that wait for a result make such reads regularly, so the shard's
+// waiting commands are proposed now, and new ones do not wait while the reads continue. It does not block.
+func (d *Dispatcher) NoteRead(shardID uint32) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	sh := d.shards.byID[shardID]
+	if sh == nil {
+		return
+	}
+	sh.readAt = d.cfg.Clock()
+	if d.piggybacked.has(shardID) {
+		d.piggybacked.until = sh.readAt
+		signal(d.wakePlanner)
 	}
 }
 
@@ -41,12 +63,12 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 	firesSoon := func(sh *shard) bool {
 		return sh.ready && (sh.timers.Due() > 0 || d.timers.ticker.TickOf(sh.timers.NextMS()) <= nowMS+period.Milliseconds())
 	}
+	now := d.cfg.Clock()
 	isUrgent := func(one Proposal) bool {
 		sh := d.shards.byID[one.Shard]
-		return sh == nil || !sh.ready || sh.permits.RunsLimitedWork() ||
+		return sh == nil || !sh.ready || sh.permits.RunsLimitedWork() || now.Sub(sh.readAt) < timing.ReaderMemory ||
 			slices.ContainsFunc(one.Command.GetCompletions().GetItems(), sh.leases.IsAwaited)
 	}
-	now := d.cfg.Clock()
 	commitsSoon := now.Sub(p.expectedAt) < d.cfg.Tick || slices.ContainsFunc(d.shards.led, firesSoon)
 	return !d.cfg.ClockStands && commitsSoon && !slices.ContainsFunc(proposals, isUrgent) && d.hold(proposals, now.Add(period))
 }

@@ -145,7 +145,7 @@ func (pl *plan) claims() {
 	d := pl.d
 	if d.polls.CanMatch() {
 		for _, sh := range d.shards.led {
-			hasEntry := len(pl.next[sh.id]) > 0 || slices.ContainsFunc(d.piggybacked.proposals, func(p Proposal) bool { return p.Shard == sh.id })
+			hasEntry := len(pl.next[sh.id]) > 0 || d.piggybacked.has(sh.id)
 			sh.index.Access = ready.Access{IsOpen: pl.canOpen(sh), HasEntry: hasEntry, NowMS: pl.nowMS}
 			if sh.round != nil {
 				sh.index.Access.BusySince = sh.round.began

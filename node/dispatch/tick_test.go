@@ -9,6 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -155,6 +156,29 @@ func TestACompletionWaitsNoLongerThanATick(t *testing.T) {
 	})
 }
 
+func TestAReadEndsTheWaitOfACompletion(t *testing.T) {
+	ticking(t, []time.Duration{time.Millisecond}, func(t *testing.T, w *world, lease *storagev1.Execution) {
+		took := w.piggyback(lease)
+		time.Sleep(3 * time.Millisecond)
+		w.d.NoteRead(0)
+		if waited := <-took; waited != 3*time.Millisecond {
+			t.Errorf("the completion took %v", waited)
+		}
+	})
+}
+
+func TestCompletionsWaitAgainWhenTheReadsHaveStopped(t *testing.T) {
+	ticking(t, nil, func(t *testing.T, w *world, lease *storagev1.Execution) {
+		w.d.NoteRead(0)
+		time.Sleep(timing.ReaderMemory)
+		w.create(job{id: "soon", in: 10 * time.Millisecond})
+		synctest.Wait()
+		if took := <-w.piggyback(lease); took == 0 {
+			t.Error("the completion did not wait")
+		}
+	})
+}
+
 func TestACompletionIsProposedAtOnceIfItCannotShareATick(t *testing.T) {
 	soon := []time.Duration{10 * time.Millisecond}
 	for name, test := range map[string]struct {
@@ -163,6 +187,7 @@ func TestACompletionIsProposedAtOnceIfItCannotShareATick(t *testing.T) {
 	}{
 		"no timer is due soon":   {[]time.Duration{2 * tick}, func(*world) {}},
 		"the dispatcher stopped": {soon, func(w *world) { w.d.Stop() }},
+		"its shard has a reader": {soon, func(w *world) { w.d.NoteRead(0) }},
 		"its queue has a limit": {soon, func(w *world) {
 			w.do(0, &storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Limits: &storagev1.Limits{Era: 1, Concurrency: 5}}})
 		}},

@@ -60,6 +60,27 @@ func TestAReadAtAFollowerDoesNotWaitForAHeartbeat(t *testing.T) {
 	})
 }
 
+func TestTheLeaderReportsAReadAtAnyVoterAndTheReaderItsNextEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, leader, follower := threeVoters(t)
+		for i, reader := range []string{leader, follower} {
+			if err := f.host(reader).Read(t.Context(), 1, false); err != nil {
+				t.Fatal(err)
+			}
+			if atLeader, atFollower := f.host(leader).reads.Load(), f.host(follower).reads.Load(); atLeader != int64(i+1) || atFollower != 0 {
+				t.Errorf("after a read at %s, the leader has reported %d reads and the follower %d", reader, atLeader, atFollower)
+			}
+			synctest.Wait()
+			before := f.host(reader).advances.Load()
+			f.do(leader, 1)
+			synctest.Wait()
+			if advances := f.host(reader).advances.Load() - before; advances != 1 {
+				t.Errorf("%s has reported one entry %d times", reader, advances)
+			}
+		}
+	})
+}
+
 func TestALeaderSyncsOnceIfItsFollowersAreFaster(t *testing.T) {
 	c := newTrio(t, 0)
 	leader, isDone := c.cores[0], false

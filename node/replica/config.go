@@ -107,8 +107,11 @@ type Config struct {
 	// ReadAhead is called with the keys that a newly proposed entry will read, so that they can be prefetched. All
 	// shards share the loop, which therefore must not wait for the disk. ReadAhead must not block, and may be nil.
 	ReadAhead func(shard uint32, key []byte)
-	Hooks     Hooks
-	Faults    Faults
+	// OnRead is called at a shard's leader when a voter, including the leader itself, starts a linearizable read. It must not
+	// block or call the Core, and may be nil.
+	OnRead func(shard uint32)
+	Hooks  Hooks
+	Faults Faults
 }
 
 // Machine is a shard's state machine: fsm.Machine, or a small one in simulations. A shard can be split only if its Machine

@@ -127,6 +127,7 @@ func (c *Core) Step(from string, m PeerMessage) {
 		}
 		if r.lead != nil && !r.isLearner(m.Message.GetFrom()) {
 			r.lead.noteRead(m.Message.GetFrom())
+			c.reader.report(r)
 		}
 	case raftpb.MsgTimeoutNow:
 		r.takeOver = takeOver{request: m.Message, at: c.leaders.ticks}

@@ -62,6 +62,9 @@ type HostConfig struct {
 	// OnVerify receives a snapshot of the rows to verify, and must close it. It is called on the loop goroutine and
 	// must not block. If nil, nothing is verified.
 	OnVerify func(v Verify, rows store.Snapshot)
+	// OnAdvanced is called when reads of a replica, leader or follower, can see more entries than before. It is called on the loop
+	// goroutine, must not block or call the Host, and may be nil.
+	OnAdvanced func(shard uint32)
 	// OnSealed is called for each Sealed event, on the loop goroutine, and must not block. It may be nil.
 	OnSealed func(parent uint32, s SplitStatus)
 	// Room returns the capacity for new work: how many bytes may be admitted until the next call, or math.MaxInt for

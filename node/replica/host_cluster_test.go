@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +31,8 @@ type fleetHost struct {
 	engine store.Engine
 	stop   context.CancelFunc
 	ended  chan error
+	// reads and advances count the calls of OnRead and OnAdvanced.
+	reads, advances atomic.Int64
 }
 
 func (f *fleet) host(name string) *fleetHost {
@@ -61,6 +64,8 @@ func (f *fleet) start(name string, engine store.Engine) *fleetHost {
 		f.changed[fmt.Sprintf("%d/%d", shard, gen)] = conf
 	}
 	h := &fleetHost{engine: engine, ended: make(chan error, 1)}
+	cfg.OnRead = func(uint32) { h.reads.Add(1) }
+	cfg.OnAdvanced = func(uint32) { h.advances.Add(1) }
 	cfg.SendSnapshot = func(req SnapshotRequest, source store.Snapshot) {
 		f.work.Go(func() { h.SnapshotSent(req, f.stream(req, source)) })
 	}

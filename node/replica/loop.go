@@ -231,6 +231,9 @@ func (h *Host) publish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.core.replicas.worked {
+		if h.cfg.OnAdvanced != nil && r.applied.index > h.statuses[r.shard].Applied {
+			h.cfg.OnAdvanced(r.shard)
+		}
 		h.statuses[r.shard] = h.core.statusOf(r)
 		h.core.out.countRows(r)
 	}

@@ -100,6 +100,14 @@ func (c *Core) ReadIndex(shard uint32, done func(error)) {
 	default:
 		r.reads.pending = append(r.reads.pending, done)
 		c.replicas.markDirty(r)
+		c.reader.report(r)
+	}
+}
+
+// report calls Config.OnRead if r is the leader.
+func (ri *readIndexer) report(r *replica) {
+	if r.lead != nil && ri.cfg.OnRead != nil {
+		ri.cfg.OnRead(r.shard)
 	}
 }
 

@@ -27,6 +27,9 @@ const (
 	GuardRecheck = 20 * time.Millisecond
 	// LongSleep is the sleep above which the planner wakes slightly early, so that clock slewing does not make a timer late.
 	LongSleep = 100 * time.Millisecond
+	// ReaderMemory is how long after a linearizable read a caller is assumed to be waiting for a result from the shard. A caller who
+	// is waiting reads at least every 250 ms; see package eventlog.
+	ReaderMemory = 300 * time.Millisecond
 	// MaxSleep bounds a sleep until a time on the host's clock.
 	MaxSleep = time.Hour
 )

@@ -14,7 +14,6 @@ const unchecked = [
   "src/node.ts",
   "src/outcome.ts",
   "src/retry.ts",
-  "src/run.ts",
   "src/schedule.ts",
   "src/time.ts",
   "src/v1.ts",

@@ -1,0 +1,164 @@
+import type { ContextValues } from "@connectrpc/connect";
+import type { Beats } from "./beats.js";
+import type { Delivery } from "./delivery.js";
+import { isFinal } from "./errors.js";
+import type { Exchanger } from "./exchange.js";
+import type { ClaimResponse, Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import type { Platform } from "./platform.js";
+import { newKey, retryingKey } from "./retry.js";
+import { homeKey } from "./spread.js";
+import { backoff, proxySafeWaitMs, sleep } from "./time.js";
+import type { WorkerSetup } from "./worker.js";
+
+/** How long a busy worker waits for more slots to become free, so that it does not claim for them one by one. */
+const gatherMs = 10;
+/** How long a stopping worker tries to repeat its last claim. */
+const reclaimMs = 10_000;
+/** Bounds one claim. */
+const maxExecutions = 1000;
+
+/** What the claim loop needs from the run that executes its leases. */
+export interface Slots {
+  /** Returns the number of executions that run or wait to start. */
+  taken(): number;
+  /** Sets the one function that is called when a slot becomes free, and when the run is told to stop. */
+  onFreed(listener: () => void): void;
+  accept(lease: Lease, claimSentAt: number): Delivery;
+  /** Starts as many of the executions as have a free slot, and keeps the others for later. */
+  enqueue(claimed: Delivery[]): Promise<void>;
+  /** Gives back an execution that has arrived after the run was told to stop. */
+  release(e: Delivery): void;
+  /** Makes the run wait for a promise before it ends. */
+  track(promise: Promise<void>): void;
+}
+
+interface Parts {
+  platform: Platform;
+  exchanger: Exchanger;
+  beats: Beats;
+  slots: Slots;
+  /** The node that the server has suggested for this worker. */
+  home: { name: string };
+}
+
+/** The claim loop of one run. */
+export class Claims {
+  readonly #worker: WorkerSetup;
+  readonly #platform: Platform;
+  readonly #exchanger: Exchanger;
+  readonly #beats: Beats;
+  readonly #slots: Slots;
+  readonly #home: { name: string };
+  #unanswered = false;
+
+  constructor(worker: WorkerSetup, { platform, exchanger, beats, slots, home }: Parts) {
+    this.#worker = worker;
+    this.#platform = platform;
+    this.#exchanger = exchanger;
+    this.#beats = beats;
+    this.#slots = slots;
+    this.#home = home;
+  }
+
+  /** Claims until `stop` is aborted. A claim whose response is lost keeps its id and its size until it has one. */
+  async run(stop: AbortSignal): Promise<void> {
+    const waitMs = Math.min(this.#worker.config.waitMs, proxySafeWaitMs);
+    let claim: { id: string; n: number; sentAt: number } | undefined;
+    for (let failures = 0; ; ) {
+      const free = await this.#capacity(stop);
+      if (stop.aborted) {
+        this.#slots.track(this.#reclaim(claim)); // The grace begins now.
+        return;
+      }
+      claim ??= { id: newKey(), n: free, sentAt: performance.now() };
+      let repeated = failures > 0;
+      try {
+        let answer: ClaimResponse | undefined;
+        if (this.#exchanger.hasCompletions) {
+          answer = await this.#exchanger.send(this.#worker.claimRequest(claim.id, !repeated, claim.n), stop, this.#claimContext());
+          repeated ||= answer === undefined;
+        }
+        if (answer === undefined) {
+          this.#exchanger.follow(false);
+          const context = this.#claimContext().set(retryingKey, (failed) => {
+            repeated = true;
+            this.#sayUnanswered(failed);
+          });
+          answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, context);
+        }
+        this.#exchanger.follow(answer.suggestExchange);
+        this.#sayAnswered();
+        const { sentAt } = claim;
+        claim = undefined;
+        failures = 0;
+        const claimed = answer.leases.map((lease) => this.#slots.accept(lease, sentAt));
+        if (answer.heartbeatNow) {
+          this.#beats.hurry();
+        } else if (repeated) {
+          this.#beats.hurry(claimed); // Their leases may be as old as the first try.
+        }
+        await this.#slots.enqueue(claimed);
+      } catch (error) {
+        if (stop.aborted) {
+          this.#slots.track(this.#reclaim(claim)); // The grace begins now.
+          return;
+        }
+        if (isFinal(error)) {
+          throw error;
+        }
+        this.#sayUnanswered(error);
+        await sleep(backoff(++failures + 4), stop);
+      }
+    }
+  }
+
+  #claimContext(): ContextValues {
+    return this.#platform.claimContext().set(homeKey, this.#home);
+  }
+
+  /** Tells at once that a claim failed, but not again until one was answered. */
+  readonly #sayUnanswered = (error: unknown): void => {
+    if (!this.#unanswered) {
+      this.#unanswered = true;
+      this.#worker.config.logger.warn("claim failed, trying until one is answered", { error });
+    }
+  };
+
+  #sayAnswered(): void {
+    if (this.#unanswered) {
+      this.#unanswered = false;
+      this.#worker.config.logger.info("claims are answered again");
+    }
+  }
+
+  /** Waits until an execution may be claimed, then briefly for more capacity, and says how many may. */
+  async #capacity(stop: AbortSignal): Promise<number> {
+    const { concurrency, prefetch } = this.#worker.config;
+    const free = () => concurrency + prefetch - this.#slots.taken();
+    const waitMs = Math.max(free() <= 0 ? gatherMs : 0, this.#exchanger.lingerMs);
+    while (free() <= 0 && !stop.aborted) {
+      await new Promise<void>((resolve) => this.#slots.onFreed(resolve));
+    }
+    const isReady = () => free() >= concurrency + prefetch / 2 || stop.aborted;
+    if (waitMs > 0 && !isReady()) {
+      const ready = new AbortController();
+      this.#slots.onFreed(() => isReady() && ready.abort());
+      await sleep(waitMs, ready.signal);
+    }
+    return Math.min(free(), maxExecutions);
+  }
+
+  /** Asks for what the claim that the stop interrupted may have been granted, to give it back at once. */
+  async #reclaim(claim: { id: string; n: number } | undefined): Promise<void> {
+    if (claim === undefined) {
+      return;
+    }
+    try {
+      const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
+      const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(reclaimMs), context);
+      leases.forEach((lease) => this.#slots.release(this.#slots.accept(lease, -Infinity)));
+    } catch (error) {
+      this.#worker.config.logger.warn("last claim not settled", { error });
+    }
+  }
+}

@@ -1218,8 +1218,10 @@ type JobSummary struct {
 	Key string `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	// The position of a line that carillon cron runs, as FILE:LINE.
 	Origin string `protobuf:"bytes,5,opt,name=origin,proto3" json:"origin,omitempty"`
-	// Whether task and command were left out, for the same reasons as a payload.
-	Redacted      bool `protobuf:"varint,6,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// Whether a task or command was left out, for the same reasons as a payload.
+	Redacted bool `protobuf:"varint,6,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// The names of a workflow's first steps, such as "extract, load". It is the title of a workflow that has none of the above.
+	Steps         string `protobuf:"bytes,7,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1294,6 +1296,13 @@ func (x *JobSummary) GetRedacted() bool {
 		return x.Redacted
 	}
 	return false
+}
+
+func (x *JobSummary) GetSteps() string {
+	if x != nil {
+		return x.Steps
+	}
+	return ""
 }
 
 // LogLine is one line of an attempt's log. A worker sends lines with heartbeats and with the completion, oldest first, and
@@ -1939,7 +1948,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\asignals\x18\x03 \x03(\tR\asignals\x12!\n" +
 	"\fmore_signals\x18\x04 \x01(\bR\vmoreSignals\x12\x1a\n" +
 	"\bchildren\x18\x05 \x01(\rR\bchildren\x12\x10\n" +
-	"\x03all\x18\x06 \x01(\bR\x03all\"\x94\x01\n" +
+	"\x03all\x18\x06 \x01(\bR\x03all\"\xaa\x01\n" +
 	"\n" +
 	"JobSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -1947,7 +1956,8 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\acommand\x18\x03 \x01(\tR\acommand\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\tR\x03key\x12\x16\n" +
 	"\x06origin\x18\x05 \x01(\tR\x06origin\x12\x1a\n" +
-	"\bredacted\x18\x06 \x01(\bR\bredacted\"\xaa\x02\n" +
+	"\bredacted\x18\x06 \x01(\bR\bredacted\x12\x14\n" +
+	"\x05steps\x18\a \x01(\tR\x05steps\"\xaa\x02\n" +
 	"\aLogLine\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +

@@ -944,7 +944,7 @@ type GetQueueRequest struct {
 	// For a draining queue, count all remaining work instead of stopping at the limit that QueueLeft describes. This
 	// scans the timers and leases of all queues, which takes seconds for millions of jobs.
 	CountAll bool `protobuf:"varint,3,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
-	// Include the backlog of any queue, and return a queue that has executions but no settings, with version 0.
+	// Include the backlog of any queue, and return a queue that has jobs or workers but no settings, with version 0.
 	WithCounts    bool `protobuf:"varint,4,opt,name=with_counts,json=withCounts,proto3" json:"with_counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1076,7 +1076,7 @@ type ListQueuesRequest struct {
 	MaxStaleness *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
 	// Count all executions instead of using capped and cached counts. This can take seconds.
 	CountAll bool `protobuf:"varint,4,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
-	// Also list the queues without settings whose only executions are running, retrying or dead.
+	// Also list the queues without settings whose only executions are running, retrying or dead, and idle ones that a worker serves.
 	AllStates     bool `protobuf:"varint,5,opt,name=all_states,json=allStates,proto3" json:"all_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -356,6 +356,8 @@ type Lease struct {
 	// The received_order of the latest suspension. Until a replay has received that outcome and is idle again, it only repeats what an
 	// earlier attempt did, so its log lines need not be sent.
 	ReceivedOrder *uint32 `protobuf:"varint,27,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
+	// Whether the execution is an occurrence of a cron or interval schedule, and so shares its job_id with others.
+	Recurring     bool `protobuf:"varint,45,opt,name=recurring,proto3" json:"recurring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +586,13 @@ func (x *Lease) GetReceivedOrder() uint32 {
 		return *x.ReceivedOrder
 	}
 	return 0
+}
+
+func (x *Lease) GetRecurring() bool {
+	if x != nil {
+		return x.Recurring
+	}
+	return false
 }
 
 // HeartbeatRequest carries up to 10,000 items or 32 MiB.
@@ -1857,7 +1866,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
 	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
-	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\xb4\t\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\xd2\t\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1891,7 +1900,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\tkey_scope\x18( \x01(\tR\bkeyScope\x12\x14\n" +
 	"\x05level\x18\x19 \x01(\rR\x05level\x12-\n" +
 	"\x12uncounted_attempts\x18\x1a \x01(\rR\x11uncountedAttempts\x12*\n" +
-	"\x0ereceived_order\x18\x1b \x01(\rH\x02R\rreceivedOrder\x88\x01\x01\x1a:\n" +
+	"\x0ereceived_order\x18\x1b \x01(\rH\x02R\rreceivedOrder\x88\x01\x01\x12\x1c\n" +
+	"\trecurring\x18- \x01(\bR\trecurring\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +

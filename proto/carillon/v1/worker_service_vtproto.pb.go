@@ -242,6 +242,18 @@ func (m *Lease) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Recurring {
+		i--
+		if m.Recurring {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xe8
+	}
 	if len(m.KeyScope) > 0 {
 		i -= len(m.KeyScope)
 		copy(dAtA[i:], m.KeyScope)
@@ -1808,6 +1820,9 @@ func (m *Lease) SizeVT() (n int) {
 	l = len(m.KeyScope)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Recurring {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3781,6 +3796,26 @@ func (m *Lease) UnmarshalVT(dAtA []byte) error {
 			}
 			m.KeyScope = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 45:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Recurring", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Recurring = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -41,7 +41,7 @@ const (
 	// A signal that the execution received.
 	JournalKind_JOURNAL_KIND_SIGNAL JournalKind = 5
 	// The execution was cancelled, and its handler may clean up until the entry's deadline; see JobSpec.cleanup_timeout. The server adds
-	// this entry, at most once. Its name is empty.
+	// this entry, at most once. Its name is empty. The worker completes it with a JournalInterruption.
 	JournalKind_JOURNAL_KIND_CANCELLATION JournalKind = 6
 )
 
@@ -95,7 +95,7 @@ func (JournalKind) EnumDescriptor() ([]byte, []int) {
 }
 
 // JournalState is the outcome of a journal entry. Only a pending entry changes, except that a failed child becomes pending again if it is
-// requeued before its parent has recorded another function or child.
+// requeued before its parent has recorded another function or child, and that a cancellation gets its JournalInterruption.
 type JournalState int32
 
 const (
@@ -217,7 +217,9 @@ type JournalEntry struct {
 	// Whether the latest failed call of a function exceeded the policy's timeout.
 	TimedOut bool `protobuf:"varint,24,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// How long the latest call of a function took, if the worker reported that.
-	RunTime       *durationpb.Duration `protobuf:"bytes,25,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
+	RunTime *durationpb.Duration `protobuf:"bytes,25,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
+	// For a cancellation: the names in its JournalInterruption, once that is recorded. finish_order is then that of the interruption.
+	Interrupted   []string `protobuf:"bytes,26,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -427,6 +429,13 @@ func (x *JournalEntry) GetRunTime() *durationpb.Duration {
 	return nil
 }
 
+func (x *JournalEntry) GetInterrupted() []string {
+	if x != nil {
+		return x.Interrupted
+	}
+	return nil
+}
+
 // StepPolicy says how often a step's function is called, and for how long. The worker sends it with each outcome of the function.
 type StepPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -512,7 +521,7 @@ type JournalStatus struct {
 	FreeBytes uint32 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	// The server's time, for comparing with deadlines.
 	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
-	// The entry of the kind CANCELLATION, if the journal has one.
+	// The entry of the kind CANCELLATION, if the journal has one, without its list of interrupted calls.
 	Cancellation  *JournalEntry `protobuf:"bytes,5,opt,name=cancellation,proto3" json:"cancellation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -645,7 +654,7 @@ type RecordJournalItem struct {
 	ExecutionId string `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	// The token of the lease, unchanged. Required.
 	LeaseToken string `protobuf:"bytes,2,opt,name=lease_token,json=leaseToken,proto3" json:"lease_token,omitempty"`
-	// The name of the entry. Required.
+	// The name of the entry. Required, except with interruption.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// What to record. Required.
 	//
@@ -656,6 +665,7 @@ type RecordJournalItem struct {
 	//	*RecordJournalItem_Wait
 	//	*RecordJournalItem_Child
 	//	*RecordJournalItem_Failure
+	//	*RecordJournalItem_Interruption
 	Entry isRecordJournalItem_Entry `protobuf_oneof:"entry"`
 	// With child, gives the child's leases a key_scope. A worker sets it if it uses Lease.key_scope itself, so that children which are
 	// started by workers that do not, and may well be run by them, keep the same keys with every worker.
@@ -770,6 +780,15 @@ func (x *RecordJournalItem) GetFailure() *JournalFailure {
 	return nil
 }
 
+func (x *RecordJournalItem) GetInterruption() *JournalInterruption {
+	if x != nil {
+		if x, ok := x.Entry.(*RecordJournalItem_Interruption); ok {
+			return x.Interruption
+		}
+	}
+	return nil
+}
+
 func (x *RecordJournalItem) GetWithKeyScope() bool {
 	if x != nil {
 		return x.WithKeyScope
@@ -814,6 +833,11 @@ type RecordJournalItem_Failure struct {
 	Failure *JournalFailure `protobuf:"bytes,8,opt,name=failure,proto3,oneof"`
 }
 
+type RecordJournalItem_Interruption struct {
+	// The calls that the journal's cancellation interrupts.
+	Interruption *JournalInterruption `protobuf:"bytes,10,opt,name=interruption,proto3,oneof"`
+}
+
 func (*RecordJournalItem_Run) isRecordJournalItem_Entry() {}
 
 func (*RecordJournalItem_Sleep) isRecordJournalItem_Entry() {}
@@ -823,6 +847,8 @@ func (*RecordJournalItem_Wait) isRecordJournalItem_Entry() {}
 func (*RecordJournalItem_Child) isRecordJournalItem_Entry() {}
 
 func (*RecordJournalItem_Failure) isRecordJournalItem_Entry() {}
+
+func (*RecordJournalItem_Interruption) isRecordJournalItem_Entry() {}
 
 // JournalRun is the result of a function.
 type JournalRun struct {
@@ -1016,6 +1042,56 @@ func (x *JournalFailure) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
+// JournalInterruption names the durable calls that end with a cancellation instead of their own outcomes. A worker records it before
+// the handler learns of the cancellation, so that every replay interrupts the same calls. It is stored in the entry of the kind
+// CANCELLATION, even if the journal is full. If that entry has one already, the item is a duplicate. The children that were
+// started before it are cancelled.
+type JournalInterruption struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The names of 1 to 2,000 calls, which need not have entries. A call that awaits the results of children has the name of the first
+	// of them that had not ended before the cancellation, so a name may be repeated.
+	Names         []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JournalInterruption) Reset() {
+	*x = JournalInterruption{}
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JournalInterruption) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JournalInterruption) ProtoMessage() {}
+
+func (x *JournalInterruption) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JournalInterruption.ProtoReflect.Descriptor instead.
+func (*JournalInterruption) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *JournalInterruption) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 // JournalSleep is a sleep. Exactly one field must be set.
 type JournalSleep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1029,7 +1105,7 @@ type JournalSleep struct {
 
 func (x *JournalSleep) Reset() {
 	*x = JournalSleep{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1117,7 @@ func (x *JournalSleep) String() string {
 func (*JournalSleep) ProtoMessage() {}
 
 func (x *JournalSleep) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1130,7 @@ func (x *JournalSleep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalSleep.ProtoReflect.Descriptor instead.
 func (*JournalSleep) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *JournalSleep) GetDuration() *durationpb.Duration {
@@ -1087,7 +1163,7 @@ type JournalWait struct {
 
 func (x *JournalWait) Reset() {
 	*x = JournalWait{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1099,7 +1175,7 @@ func (x *JournalWait) String() string {
 func (*JournalWait) ProtoMessage() {}
 
 func (x *JournalWait) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1112,7 +1188,7 @@ func (x *JournalWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JournalWait.ProtoReflect.Descriptor instead.
 func (*JournalWait) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JournalWait) GetSignals() []string {
@@ -1147,7 +1223,7 @@ type RecordJournalResponse struct {
 
 func (x *RecordJournalResponse) Reset() {
 	*x = RecordJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +1235,7 @@ func (x *RecordJournalResponse) String() string {
 func (*RecordJournalResponse) ProtoMessage() {}
 
 func (x *RecordJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +1248,7 @@ func (x *RecordJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJournalResponse.ProtoReflect.Descriptor instead.
 func (*RecordJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RecordJournalResponse) GetResults() []*RecordJournalResult {
@@ -1201,7 +1277,7 @@ type RecordJournalResult struct {
 
 func (x *RecordJournalResult) Reset() {
 	*x = RecordJournalResult{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1289,7 @@ func (x *RecordJournalResult) String() string {
 func (*RecordJournalResult) ProtoMessage() {}
 
 func (x *RecordJournalResult) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[10]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1302,7 @@ func (x *RecordJournalResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordJournalResult.ProtoReflect.Descriptor instead.
 func (*RecordJournalResult) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{10}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RecordJournalResult) GetEntry() *JournalEntry {
@@ -1284,7 +1360,7 @@ type LoadJournalRequest struct {
 
 func (x *LoadJournalRequest) Reset() {
 	*x = LoadJournalRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1296,7 +1372,7 @@ func (x *LoadJournalRequest) String() string {
 func (*LoadJournalRequest) ProtoMessage() {}
 
 func (x *LoadJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[11]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1309,7 +1385,7 @@ func (x *LoadJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadJournalRequest.ProtoReflect.Descriptor instead.
 func (*LoadJournalRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{11}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LoadJournalRequest) GetId() string {
@@ -1363,7 +1439,7 @@ type LoadJournalResponse struct {
 
 func (x *LoadJournalResponse) Reset() {
 	*x = LoadJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1375,7 +1451,7 @@ func (x *LoadJournalResponse) String() string {
 func (*LoadJournalResponse) ProtoMessage() {}
 
 func (x *LoadJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[12]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1388,7 +1464,7 @@ func (x *LoadJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadJournalResponse.ProtoReflect.Descriptor instead.
 func (*LoadJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{12}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LoadJournalResponse) GetEntries() []*JournalEntry {
@@ -1434,7 +1510,7 @@ type AwaitJournalRequest struct {
 
 func (x *AwaitJournalRequest) Reset() {
 	*x = AwaitJournalRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1446,7 +1522,7 @@ func (x *AwaitJournalRequest) String() string {
 func (*AwaitJournalRequest) ProtoMessage() {}
 
 func (x *AwaitJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[13]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1459,7 +1535,7 @@ func (x *AwaitJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitJournalRequest.ProtoReflect.Descriptor instead.
 func (*AwaitJournalRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{13}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AwaitJournalRequest) GetId() string {
@@ -1518,7 +1594,7 @@ type AwaitJournalResponse struct {
 
 func (x *AwaitJournalResponse) Reset() {
 	*x = AwaitJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1530,7 +1606,7 @@ func (x *AwaitJournalResponse) String() string {
 func (*AwaitJournalResponse) ProtoMessage() {}
 
 func (x *AwaitJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[14]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1543,7 +1619,7 @@ func (x *AwaitJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitJournalResponse.ProtoReflect.Descriptor instead.
 func (*AwaitJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{14}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AwaitJournalResponse) GetEntries() []*JournalEntry {
@@ -1577,7 +1653,7 @@ type GetJournalRequest struct {
 
 func (x *GetJournalRequest) Reset() {
 	*x = GetJournalRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1589,7 +1665,7 @@ func (x *GetJournalRequest) String() string {
 func (*GetJournalRequest) ProtoMessage() {}
 
 func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[15]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1602,7 +1678,7 @@ func (x *GetJournalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalRequest.ProtoReflect.Descriptor instead.
 func (*GetJournalRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{15}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetJournalRequest) GetId() string {
@@ -1650,7 +1726,7 @@ type GetJournalResponse struct {
 
 func (x *GetJournalResponse) Reset() {
 	*x = GetJournalResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1738,7 @@ func (x *GetJournalResponse) String() string {
 func (*GetJournalResponse) ProtoMessage() {}
 
 func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[16]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1751,7 @@ func (x *GetJournalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJournalResponse.ProtoReflect.Descriptor instead.
 func (*GetJournalResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{16}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetJournalResponse) GetEntries() []*JournalEntry {
@@ -1725,7 +1801,7 @@ type SignalExecutionRequest struct {
 
 func (x *SignalExecutionRequest) Reset() {
 	*x = SignalExecutionRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1813,7 @@ func (x *SignalExecutionRequest) String() string {
 func (*SignalExecutionRequest) ProtoMessage() {}
 
 func (x *SignalExecutionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[17]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1826,7 @@ func (x *SignalExecutionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalExecutionRequest.ProtoReflect.Descriptor instead.
 func (*SignalExecutionRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{17}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SignalExecutionRequest) GetId() string {
@@ -1801,7 +1877,7 @@ type SignalExecutionResponse struct {
 
 func (x *SignalExecutionResponse) Reset() {
 	*x = SignalExecutionResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1889,7 @@ func (x *SignalExecutionResponse) String() string {
 func (*SignalExecutionResponse) ProtoMessage() {}
 
 func (x *SignalExecutionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[18]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1902,7 @@ func (x *SignalExecutionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalExecutionResponse.ProtoReflect.Descriptor instead.
 func (*SignalExecutionResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{18}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SignalExecutionResponse) GetExecutionId() string {
@@ -1864,7 +1940,7 @@ type SignalJobRequest struct {
 
 func (x *SignalJobRequest) Reset() {
 	*x = SignalJobRequest{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1876,7 +1952,7 @@ func (x *SignalJobRequest) String() string {
 func (*SignalJobRequest) ProtoMessage() {}
 
 func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[19]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1889,7 +1965,7 @@ func (x *SignalJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobRequest.ProtoReflect.Descriptor instead.
 func (*SignalJobRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{19}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SignalJobRequest) GetId() string {
@@ -1947,7 +2023,7 @@ type SignalJobResponse struct {
 
 func (x *SignalJobResponse) Reset() {
 	*x = SignalJobResponse{}
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2035,7 @@ func (x *SignalJobResponse) String() string {
 func (*SignalJobResponse) ProtoMessage() {}
 
 func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_journal_service_proto_msgTypes[20]
+	mi := &file_carillon_v1_journal_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1972,7 +2048,7 @@ func (x *SignalJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalJobResponse.ProtoReflect.Descriptor instead.
 func (*SignalJobResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{20}
+	return file_carillon_v1_journal_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SignalJobResponse) GetExecutionId() string {
@@ -1993,7 +2069,7 @@ var File_carillon_v1_journal_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/journal_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\a\n" +
+	"!carillon/v1/journal_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe4\a\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x18.carillon.v1.JournalKindR\x04kind\x12/\n" +
@@ -2026,7 +2102,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\n" +
 	"error_type\x18\x17 \x01(\tR\terrorType\x12\x1b\n" +
 	"\ttimed_out\x18\x18 \x01(\bR\btimedOut\x124\n" +
-	"\brun_time\x18\x19 \x01(\v2\x19.google.protobuf.DurationR\arunTimeB\x0e\n" +
+	"\brun_time\x18\x19 \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12 \n" +
+	"\vinterrupted\x18\x1a \x03(\tR\vinterruptedB\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_json\"\xe4\x01\n" +
 	"\n" +
@@ -2046,7 +2123,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\fcancellation\x18\x05 \x01(\v2\x19.carillon.v1.JournalEntryR\fcancellation\"\x8f\x01\n" +
 	"\x14RecordJournalRequest\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.v1.RecordJournalItemR\x05items\x12A\n" +
-	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xc8\x03\n" +
+	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\x98\x04\n" +
 	"\x11RecordJournalItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2056,7 +2133,9 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x05sleep\x18\x05 \x01(\v2\x19.carillon.v1.JournalSleepH\x00R\x05sleep\x12.\n" +
 	"\x04wait\x18\x06 \x01(\v2\x18.carillon.v1.JournalWaitH\x00R\x04wait\x12,\n" +
 	"\x05child\x18\a \x01(\v2\x14.carillon.v1.JobSpecH\x00R\x05child\x12?\n" +
-	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureB\x06ڙ*\x02\b\x05H\x00R\afailure\x12.\n" +
+	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureB\x06ڙ*\x02\b\x05H\x00R\afailure\x12N\n" +
+	"\finterruption\x18\n" +
+	" \x01(\v2 .carillon.v1.JournalInterruptionB\x06ڙ*\x02\b\x05H\x00R\finterruption\x12.\n" +
 	"\x0ewith_key_scope\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\fwithKeyScope\x12#\n" +
 	"\bhad_room\x18\t \x01(\bB\bڙ*\x04\b\x05\x10\x01R\ahadRoomB\a\n" +
 	"\x05entry\"\x8b\x02\n" +
@@ -2081,7 +2160,9 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x06policy\x18\x06 \x01(\v2\x17.carillon.v1.StepPolicyR\x06policy\x124\n" +
 	"\brun_time\x18\a \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12:\n" +
 	"\vretry_after\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\"w\n" +
+	"retryAfter\"+\n" +
+	"\x13JournalInterruption\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"w\n" +
 	"\fJournalSleep\x125\n" +
 	"\bduration\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bduration\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"x\n" +
@@ -2198,7 +2279,7 @@ func file_carillon_v1_journal_service_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_journal_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_carillon_v1_journal_service_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_carillon_v1_journal_service_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_carillon_v1_journal_service_proto_goTypes = []any{
 	(JournalKind)(0),                // 0: carillon.v1.JournalKind
 	(JournalState)(0),               // 1: carillon.v1.JournalState
@@ -2209,86 +2290,88 @@ var file_carillon_v1_journal_service_proto_goTypes = []any{
 	(*RecordJournalItem)(nil),       // 6: carillon.v1.RecordJournalItem
 	(*JournalRun)(nil),              // 7: carillon.v1.JournalRun
 	(*JournalFailure)(nil),          // 8: carillon.v1.JournalFailure
-	(*JournalSleep)(nil),            // 9: carillon.v1.JournalSleep
-	(*JournalWait)(nil),             // 10: carillon.v1.JournalWait
-	(*RecordJournalResponse)(nil),   // 11: carillon.v1.RecordJournalResponse
-	(*RecordJournalResult)(nil),     // 12: carillon.v1.RecordJournalResult
-	(*LoadJournalRequest)(nil),      // 13: carillon.v1.LoadJournalRequest
-	(*LoadJournalResponse)(nil),     // 14: carillon.v1.LoadJournalResponse
-	(*AwaitJournalRequest)(nil),     // 15: carillon.v1.AwaitJournalRequest
-	(*AwaitJournalResponse)(nil),    // 16: carillon.v1.AwaitJournalResponse
-	(*GetJournalRequest)(nil),       // 17: carillon.v1.GetJournalRequest
-	(*GetJournalResponse)(nil),      // 18: carillon.v1.GetJournalResponse
-	(*SignalExecutionRequest)(nil),  // 19: carillon.v1.SignalExecutionRequest
-	(*SignalExecutionResponse)(nil), // 20: carillon.v1.SignalExecutionResponse
-	(*SignalJobRequest)(nil),        // 21: carillon.v1.SignalJobRequest
-	(*SignalJobResponse)(nil),       // 22: carillon.v1.SignalJobResponse
-	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),     // 24: google.protobuf.Duration
-	(PayloadFormat)(0),              // 25: carillon.v1.PayloadFormat
-	(*JobSpec)(nil),                 // 26: carillon.v1.JobSpec
-	(*ItemError)(nil),               // 27: carillon.v1.ItemError
+	(*JournalInterruption)(nil),     // 9: carillon.v1.JournalInterruption
+	(*JournalSleep)(nil),            // 10: carillon.v1.JournalSleep
+	(*JournalWait)(nil),             // 11: carillon.v1.JournalWait
+	(*RecordJournalResponse)(nil),   // 12: carillon.v1.RecordJournalResponse
+	(*RecordJournalResult)(nil),     // 13: carillon.v1.RecordJournalResult
+	(*LoadJournalRequest)(nil),      // 14: carillon.v1.LoadJournalRequest
+	(*LoadJournalResponse)(nil),     // 15: carillon.v1.LoadJournalResponse
+	(*AwaitJournalRequest)(nil),     // 16: carillon.v1.AwaitJournalRequest
+	(*AwaitJournalResponse)(nil),    // 17: carillon.v1.AwaitJournalResponse
+	(*GetJournalRequest)(nil),       // 18: carillon.v1.GetJournalRequest
+	(*GetJournalResponse)(nil),      // 19: carillon.v1.GetJournalResponse
+	(*SignalExecutionRequest)(nil),  // 20: carillon.v1.SignalExecutionRequest
+	(*SignalExecutionResponse)(nil), // 21: carillon.v1.SignalExecutionResponse
+	(*SignalJobRequest)(nil),        // 22: carillon.v1.SignalJobRequest
+	(*SignalJobResponse)(nil),       // 23: carillon.v1.SignalJobResponse
+	(*timestamppb.Timestamp)(nil),   // 24: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),     // 25: google.protobuf.Duration
+	(PayloadFormat)(0),              // 26: carillon.v1.PayloadFormat
+	(*JobSpec)(nil),                 // 27: carillon.v1.JobSpec
+	(*ItemError)(nil),               // 28: carillon.v1.ItemError
 }
 var file_carillon_v1_journal_service_proto_depIdxs = []int32{
 	0,  // 0: carillon.v1.JournalEntry.kind:type_name -> carillon.v1.JournalKind
 	1,  // 1: carillon.v1.JournalEntry.state:type_name -> carillon.v1.JournalState
-	23, // 2: carillon.v1.JournalEntry.create_time:type_name -> google.protobuf.Timestamp
-	23, // 3: carillon.v1.JournalEntry.finish_time:type_name -> google.protobuf.Timestamp
-	23, // 4: carillon.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
+	24, // 2: carillon.v1.JournalEntry.create_time:type_name -> google.protobuf.Timestamp
+	24, // 3: carillon.v1.JournalEntry.finish_time:type_name -> google.protobuf.Timestamp
+	24, // 4: carillon.v1.JournalEntry.deadline:type_name -> google.protobuf.Timestamp
 	3,  // 5: carillon.v1.JournalEntry.policy:type_name -> carillon.v1.StepPolicy
-	24, // 6: carillon.v1.JournalEntry.run_time:type_name -> google.protobuf.Duration
-	24, // 7: carillon.v1.StepPolicy.initial_backoff:type_name -> google.protobuf.Duration
-	24, // 8: carillon.v1.StepPolicy.max_backoff:type_name -> google.protobuf.Duration
-	24, // 9: carillon.v1.StepPolicy.timeout:type_name -> google.protobuf.Duration
-	23, // 10: carillon.v1.JournalStatus.time:type_name -> google.protobuf.Timestamp
+	25, // 6: carillon.v1.JournalEntry.run_time:type_name -> google.protobuf.Duration
+	25, // 7: carillon.v1.StepPolicy.initial_backoff:type_name -> google.protobuf.Duration
+	25, // 8: carillon.v1.StepPolicy.max_backoff:type_name -> google.protobuf.Duration
+	25, // 9: carillon.v1.StepPolicy.timeout:type_name -> google.protobuf.Duration
+	24, // 10: carillon.v1.JournalStatus.time:type_name -> google.protobuf.Timestamp
 	2,  // 11: carillon.v1.JournalStatus.cancellation:type_name -> carillon.v1.JournalEntry
 	6,  // 12: carillon.v1.RecordJournalRequest.items:type_name -> carillon.v1.RecordJournalItem
-	25, // 13: carillon.v1.RecordJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	26, // 13: carillon.v1.RecordJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
 	7,  // 14: carillon.v1.RecordJournalItem.run:type_name -> carillon.v1.JournalRun
-	9,  // 15: carillon.v1.RecordJournalItem.sleep:type_name -> carillon.v1.JournalSleep
-	10, // 16: carillon.v1.RecordJournalItem.wait:type_name -> carillon.v1.JournalWait
-	26, // 17: carillon.v1.RecordJournalItem.child:type_name -> carillon.v1.JobSpec
+	10, // 15: carillon.v1.RecordJournalItem.sleep:type_name -> carillon.v1.JournalSleep
+	11, // 16: carillon.v1.RecordJournalItem.wait:type_name -> carillon.v1.JournalWait
+	27, // 17: carillon.v1.RecordJournalItem.child:type_name -> carillon.v1.JobSpec
 	8,  // 18: carillon.v1.RecordJournalItem.failure:type_name -> carillon.v1.JournalFailure
-	3,  // 19: carillon.v1.JournalRun.policy:type_name -> carillon.v1.StepPolicy
-	24, // 20: carillon.v1.JournalRun.run_time:type_name -> google.protobuf.Duration
-	3,  // 21: carillon.v1.JournalFailure.policy:type_name -> carillon.v1.StepPolicy
-	24, // 22: carillon.v1.JournalFailure.run_time:type_name -> google.protobuf.Duration
-	24, // 23: carillon.v1.JournalFailure.retry_after:type_name -> google.protobuf.Duration
-	24, // 24: carillon.v1.JournalSleep.duration:type_name -> google.protobuf.Duration
-	23, // 25: carillon.v1.JournalSleep.until:type_name -> google.protobuf.Timestamp
-	24, // 26: carillon.v1.JournalWait.timeout:type_name -> google.protobuf.Duration
-	12, // 27: carillon.v1.RecordJournalResponse.results:type_name -> carillon.v1.RecordJournalResult
-	2,  // 28: carillon.v1.RecordJournalResult.entry:type_name -> carillon.v1.JournalEntry
-	27, // 29: carillon.v1.RecordJournalResult.error:type_name -> carillon.v1.ItemError
-	4,  // 30: carillon.v1.RecordJournalResult.status:type_name -> carillon.v1.JournalStatus
-	25, // 31: carillon.v1.LoadJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	2,  // 32: carillon.v1.LoadJournalResponse.entries:type_name -> carillon.v1.JournalEntry
-	4,  // 33: carillon.v1.LoadJournalResponse.status:type_name -> carillon.v1.JournalStatus
-	24, // 34: carillon.v1.AwaitJournalRequest.wait:type_name -> google.protobuf.Duration
-	25, // 35: carillon.v1.AwaitJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	2,  // 36: carillon.v1.AwaitJournalResponse.entries:type_name -> carillon.v1.JournalEntry
-	4,  // 37: carillon.v1.AwaitJournalResponse.status:type_name -> carillon.v1.JournalStatus
-	25, // 38: carillon.v1.GetJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	2,  // 39: carillon.v1.GetJournalResponse.entries:type_name -> carillon.v1.JournalEntry
-	23, // 40: carillon.v1.SignalExecutionResponse.create_time:type_name -> google.protobuf.Timestamp
-	23, // 41: carillon.v1.SignalJobResponse.create_time:type_name -> google.protobuf.Timestamp
-	5,  // 42: carillon.v1.JournalService.RecordJournal:input_type -> carillon.v1.RecordJournalRequest
-	13, // 43: carillon.v1.JournalService.LoadJournal:input_type -> carillon.v1.LoadJournalRequest
-	15, // 44: carillon.v1.JournalService.AwaitJournal:input_type -> carillon.v1.AwaitJournalRequest
-	17, // 45: carillon.v1.JournalService.GetJournal:input_type -> carillon.v1.GetJournalRequest
-	19, // 46: carillon.v1.JournalService.SignalExecution:input_type -> carillon.v1.SignalExecutionRequest
-	21, // 47: carillon.v1.JournalService.SignalJob:input_type -> carillon.v1.SignalJobRequest
-	11, // 48: carillon.v1.JournalService.RecordJournal:output_type -> carillon.v1.RecordJournalResponse
-	14, // 49: carillon.v1.JournalService.LoadJournal:output_type -> carillon.v1.LoadJournalResponse
-	16, // 50: carillon.v1.JournalService.AwaitJournal:output_type -> carillon.v1.AwaitJournalResponse
-	18, // 51: carillon.v1.JournalService.GetJournal:output_type -> carillon.v1.GetJournalResponse
-	20, // 52: carillon.v1.JournalService.SignalExecution:output_type -> carillon.v1.SignalExecutionResponse
-	22, // 53: carillon.v1.JournalService.SignalJob:output_type -> carillon.v1.SignalJobResponse
-	48, // [48:54] is the sub-list for method output_type
-	42, // [42:48] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	9,  // 19: carillon.v1.RecordJournalItem.interruption:type_name -> carillon.v1.JournalInterruption
+	3,  // 20: carillon.v1.JournalRun.policy:type_name -> carillon.v1.StepPolicy
+	25, // 21: carillon.v1.JournalRun.run_time:type_name -> google.protobuf.Duration
+	3,  // 22: carillon.v1.JournalFailure.policy:type_name -> carillon.v1.StepPolicy
+	25, // 23: carillon.v1.JournalFailure.run_time:type_name -> google.protobuf.Duration
+	25, // 24: carillon.v1.JournalFailure.retry_after:type_name -> google.protobuf.Duration
+	25, // 25: carillon.v1.JournalSleep.duration:type_name -> google.protobuf.Duration
+	24, // 26: carillon.v1.JournalSleep.until:type_name -> google.protobuf.Timestamp
+	25, // 27: carillon.v1.JournalWait.timeout:type_name -> google.protobuf.Duration
+	13, // 28: carillon.v1.RecordJournalResponse.results:type_name -> carillon.v1.RecordJournalResult
+	2,  // 29: carillon.v1.RecordJournalResult.entry:type_name -> carillon.v1.JournalEntry
+	28, // 30: carillon.v1.RecordJournalResult.error:type_name -> carillon.v1.ItemError
+	4,  // 31: carillon.v1.RecordJournalResult.status:type_name -> carillon.v1.JournalStatus
+	26, // 32: carillon.v1.LoadJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	2,  // 33: carillon.v1.LoadJournalResponse.entries:type_name -> carillon.v1.JournalEntry
+	4,  // 34: carillon.v1.LoadJournalResponse.status:type_name -> carillon.v1.JournalStatus
+	25, // 35: carillon.v1.AwaitJournalRequest.wait:type_name -> google.protobuf.Duration
+	26, // 36: carillon.v1.AwaitJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	2,  // 37: carillon.v1.AwaitJournalResponse.entries:type_name -> carillon.v1.JournalEntry
+	4,  // 38: carillon.v1.AwaitJournalResponse.status:type_name -> carillon.v1.JournalStatus
+	26, // 39: carillon.v1.GetJournalRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	2,  // 40: carillon.v1.GetJournalResponse.entries:type_name -> carillon.v1.JournalEntry
+	24, // 41: carillon.v1.SignalExecutionResponse.create_time:type_name -> google.protobuf.Timestamp
+	24, // 42: carillon.v1.SignalJobResponse.create_time:type_name -> google.protobuf.Timestamp
+	5,  // 43: carillon.v1.JournalService.RecordJournal:input_type -> carillon.v1.RecordJournalRequest
+	14, // 44: carillon.v1.JournalService.LoadJournal:input_type -> carillon.v1.LoadJournalRequest
+	16, // 45: carillon.v1.JournalService.AwaitJournal:input_type -> carillon.v1.AwaitJournalRequest
+	18, // 46: carillon.v1.JournalService.GetJournal:input_type -> carillon.v1.GetJournalRequest
+	20, // 47: carillon.v1.JournalService.SignalExecution:input_type -> carillon.v1.SignalExecutionRequest
+	22, // 48: carillon.v1.JournalService.SignalJob:input_type -> carillon.v1.SignalJobRequest
+	12, // 49: carillon.v1.JournalService.RecordJournal:output_type -> carillon.v1.RecordJournalResponse
+	15, // 50: carillon.v1.JournalService.LoadJournal:output_type -> carillon.v1.LoadJournalResponse
+	17, // 51: carillon.v1.JournalService.AwaitJournal:output_type -> carillon.v1.AwaitJournalResponse
+	19, // 52: carillon.v1.JournalService.GetJournal:output_type -> carillon.v1.GetJournalResponse
+	21, // 53: carillon.v1.JournalService.SignalExecution:output_type -> carillon.v1.SignalExecutionResponse
+	23, // 54: carillon.v1.JournalService.SignalJob:output_type -> carillon.v1.SignalJobResponse
+	49, // [49:55] is the sub-list for method output_type
+	43, // [43:49] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_journal_service_proto_init() }
@@ -2307,17 +2390,18 @@ func file_carillon_v1_journal_service_proto_init() {
 		(*RecordJournalItem_Wait)(nil),
 		(*RecordJournalItem_Child)(nil),
 		(*RecordJournalItem_Failure)(nil),
+		(*RecordJournalItem_Interruption)(nil),
 	}
 	file_carillon_v1_journal_service_proto_msgTypes[5].OneofWrappers = []any{}
-	file_carillon_v1_journal_service_proto_msgTypes[17].OneofWrappers = []any{}
-	file_carillon_v1_journal_service_proto_msgTypes[19].OneofWrappers = []any{}
+	file_carillon_v1_journal_service_proto_msgTypes[18].OneofWrappers = []any{}
+	file_carillon_v1_journal_service_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_journal_service_proto_rawDesc), len(file_carillon_v1_journal_service_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

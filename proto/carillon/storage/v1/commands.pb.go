@@ -2957,7 +2957,7 @@ type JournalWrite struct {
 	ExecutionId string                 `protobuf:"bytes,1,opt,name=execution_id,json=executionId,proto3" json:"execution_id,omitempty"`
 	Fencing     uint64                 `protobuf:"varint,2,opt,name=fencing,proto3" json:"fencing,omitempty"`
 	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	// RUN, SLEEP, WAIT or CHILD. It is unset with failure or finish, so that a shard below level 5 refuses those.
+	// RUN, SLEEP, WAIT or CHILD. It is unset with failure, finish or interrupted, so that a shard below level 5 refuses those.
 	Kind JournalKind `protobuf:"varint,4,opt,name=kind,proto3,enum=carillon.storage.v1.JournalKind" json:"kind,omitempty"`
 	// For RUN.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
@@ -2980,8 +2980,10 @@ type JournalWrite struct {
 	Failure *StepFailure `protobuf:"bytes,15,opt,name=failure,proto3" json:"failure,omitempty"`
 	// Level 5. Instead of adding an entry, finish those of these sleeps and waits that have ended, in the order of their events.
 	// finish_rows, at most 1,000, limits how many of them and of their signals and children are read.
-	Finish        []string `protobuf:"bytes,16,rep,name=finish,proto3" json:"finish,omitempty"`
-	FinishRows    uint32   `protobuf:"varint,17,opt,name=finish_rows,json=finishRows,proto3" json:"finish_rows,omitempty"`
+	Finish     []string `protobuf:"bytes,16,rep,name=finish,proto3" json:"finish,omitempty"`
+	FinishRows uint32   `protobuf:"varint,17,opt,name=finish_rows,json=finishRows,proto3" json:"finish_rows,omitempty"`
+	// Level 5. Instead of adding an entry, store these names in the journal's cancellation; see carillon.v1.JournalInterruption.
+	Interrupted   []string `protobuf:"bytes,18,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3140,6 +3142,13 @@ func (x *JournalWrite) GetFinishRows() uint32 {
 		return x.FinishRows
 	}
 	return 0
+}
+
+func (x *JournalWrite) GetInterrupted() []string {
+	if x != nil {
+		return x.Interrupted
+	}
+	return nil
 }
 
 // StepFailure is a failed call of a function. carillon.v1.JournalFailure describes the fields.
@@ -4314,7 +4323,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"failedStepB\x11\n" +
 	"\x0f_received_order\"H\n" +
 	"\rJournalWrites\x127\n" +
-	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xf9\x04\n" +
+	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\x9b\x05\n" +
 	"\fJournalWrite\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x12\n" +
@@ -4335,7 +4344,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\afailure\x18\x0f \x01(\v2 .carillon.storage.v1.StepFailureR\afailure\x12\x16\n" +
 	"\x06finish\x18\x10 \x03(\tR\x06finish\x12\x1f\n" +
 	"\vfinish_rows\x18\x11 \x01(\rR\n" +
-	"finishRows\"\x9e\x01\n" +
+	"finishRows\x12 \n" +
+	"\vinterrupted\x18\x12 \x03(\tR\vinterrupted\"\x9e\x01\n" +
 	"\vStepFailure\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1d\n" +

@@ -967,6 +967,11 @@ func (m *JournalWrite) CloneVT() *JournalWrite {
 		copy(tmpContainer, rhs)
 		r.Finish = tmpContainer
 	}
+	if rhs := m.Interrupted; rhs != nil {
+		tmpContainer := make([]string, len(rhs))
+		copy(tmpContainer, rhs)
+		r.Interrupted = tmpContainer
+	}
 	if len(m.unknownFields) > 0 {
 		r.unknownFields = make([]byte, len(m.unknownFields))
 		copy(r.unknownFields, m.unknownFields)
@@ -4037,6 +4042,17 @@ func (m *JournalWrite) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xf0
 	}
+	if len(m.Interrupted) > 0 {
+		for iNdEx := len(m.Interrupted) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.Interrupted[iNdEx])
+			copy(dAtA[i:], m.Interrupted[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Interrupted[iNdEx])))
+			i--
+			dAtA[i] = 0x1
+			i--
+			dAtA[i] = 0x92
+		}
+	}
 	if m.FinishRows != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FinishRows))
 		i--
@@ -6143,6 +6159,12 @@ func (m *JournalWrite) SizeVT() (n int) {
 	}
 	if m.FinishRows != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.FinishRows))
+	}
+	if len(m.Interrupted) > 0 {
+		for _, s := range m.Interrupted {
+			l = len(s)
+			n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
 	}
 	if m.WithKeyScope {
 		n += 3
@@ -14334,6 +14356,38 @@ func (m *JournalWrite) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Interrupted", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.Interrupted = append(m.Interrupted, string(dAtA[iNdEx:postIndex]))
+			iNdEx = postIndex
 		case 30:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field WithKeyScope", wireType)
@@ -24533,6 +24587,42 @@ func (m *JournalWrite) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Interrupted", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			var stringValue string
+			if intStringLen > 0 {
+				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
+			}
+			m.Interrupted = append(m.Interrupted, stringValue)
+			iNdEx = postIndex
 		case 30:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field WithKeyScope", wireType)

@@ -172,7 +172,7 @@ type JournalIndex struct {
 	CancelFrom string `protobuf:"bytes,10,opt,name=cancel_from,json=cancelFrom,proto3" json:"cancel_from,omitempty"`
 	// When the journal is removed. 0 while the execution is unfinished, a dead letter or a step of a stored run.
 	ExpiresMs int64 `protobuf:"varint,11,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// Level 5. The position of the entry of the kind CANCELLATION, or 0. The children that precede it must stop.
+	// Level 5. The finish_order of the entry of the kind CANCELLATION, or 0. The children that precede it must stop.
 	CancelledAt uint32 `protobuf:"varint,12,opt,name=cancelled_at,json=cancelledAt,proto3" json:"cancelled_at,omitempty"`
 	// Level 5. The position of the latest function or child, or 0 if that is unknown.
 	LastEffect uint32 `protobuf:"varint,30,opt,name=last_effect,json=lastEffect,proto3" json:"last_effect,omitempty"`
@@ -449,7 +449,9 @@ type JournalEntry struct {
 	ErrorType string      `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
 	TimedOut  bool        `protobuf:"varint,21,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// In microseconds, because many functions take less than a millisecond. 0 if it is unknown.
-	RunTimeUs     int64 `protobuf:"varint,22,opt,name=run_time_us,json=runTimeUs,proto3" json:"run_time_us,omitempty"`
+	RunTimeUs int64 `protobuf:"varint,22,opt,name=run_time_us,json=runTimeUs,proto3" json:"run_time_us,omitempty"`
+	// Level 5. For CANCELLATION.
+	Interrupted   []string `protobuf:"bytes,23,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +638,13 @@ func (x *JournalEntry) GetRunTimeUs() int64 {
 		return x.RunTimeUs
 	}
 	return 0
+}
+
+func (x *JournalEntry) GetInterrupted() []string {
+	if x != nil {
+		return x.Interrupted
+	}
+	return nil
 }
 
 // StepPolicy is a carillon.v1.StepPolicy with its defaults filled in. Level 5.
@@ -996,7 +1005,7 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x03 \x01(\rR\tfreeBytes\x12\x17\n" +
 	"\atime_ms\x18\x04 \x01(\x03R\x06timeMs\x12E\n" +
-	"\fcancellation\x18\x05 \x01(\v2!.carillon.storage.v1.JournalEntryR\fcancellation\"\xe9\x05\n" +
+	"\fcancellation\x18\x05 \x01(\v2!.carillon.storage.v1.JournalEntryR\fcancellation\"\x8b\x06\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x04kind\x18\x02 \x01(\x0e2 .carillon.storage.v1.JournalKindR\x04kind\x127\n" +
@@ -1025,7 +1034,8 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12\x1b\n" +
 	"\ttimed_out\x18\x15 \x01(\bR\btimedOut\x12\x1e\n" +
-	"\vrun_time_us\x18\x16 \x01(\x03R\trunTimeUs\"\xa2\x01\n" +
+	"\vrun_time_us\x18\x16 \x01(\x03R\trunTimeUs\x12 \n" +
+	"\vinterrupted\x18\x17 \x03(\tR\vinterrupted\"\xa2\x01\n" +
 	"\n" +
 	"StepPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12,\n" +

@@ -7,7 +7,8 @@ from support import HANG, write_guide
 
 def test_the_examples_run(python, tmp_path):
     write_guide(tmp_path)
-    assert {path.stem for path in tmp_path.glob("*.py")} == {"tasks", "produce", "serve", "billing", "orders", "export", "test_tasks"}
+    examples = {"tasks", "produce", "serve", "billing", "orders", "export", "traced", "test_tasks"}
+    assert {path.stem for path in tmp_path.glob("*.py")} == examples
 
     def output_of(*args):
         process = python(*args, stdout=subprocess.PIPE)
@@ -28,6 +29,10 @@ def test_the_examples_run(python, tmp_path):
     worker.terminate()
     worker = python("-m", "carillon", "worker", "orders:app")
     assert output_of("orders.py") == "label for 42\nrefund of 42\nunsold\n"
+    worker.terminate()
+    worker = python("-m", "carillon", "worker", "traced:app")
+    enqueue = f"traced.trace_id.options(headers={{'traceparent': '00-{7:032x}-{8:016x}-01'}}).enqueue()"
+    assert output_of("-c", f"import traced; print({enqueue}.result())") == "7\n"
     worker.terminate()
     assert output_of("serve.py") == "ada@example.com\n"
     assert "1 passed" in output_of("-m", "pytest", "-p", "carillon.testing", "test_tasks.py")

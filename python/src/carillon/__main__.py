@@ -8,6 +8,7 @@ import importlib
 
 from ._command import UsageError, add_worker_flags, run_worker
 from ._loading import import_app
+from ._reload import supervise
 from .app import App
 
 
@@ -41,6 +42,8 @@ def _load(parser: argparse.ArgumentParser, module_name: str, name: str) -> App:
 def main() -> None:
     parser = _parser()
     args = parser.parse_args()
+    if args.reload:
+        supervise()
     module, _, name = args.app.partition(":")
     name = name or "app"
     try:

@@ -12,6 +12,7 @@ import logging
 import math
 import sys
 import threading
+import time
 import traceback
 import types
 from collections.abc import Awaitable, Callable, Iterator
@@ -19,7 +20,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
-from . import _background, _django_connections, _middleware, _values, _waiting
+from . import _background, _django_connections, _gevent, _middleware, _sentry, _sources, _tracing, _values, _waiting
 from ._abandonable import Abandonable
 from ._durable.calls import ChildFailed
 from ._durable.journal import Failure, Journal, Suspended
@@ -81,10 +82,20 @@ class Host:
     """Sends a message to the lease process."""
     finish: Callable[[int, Message], None]
     """Is called once for each attempt, with its number and the outcome of a CompleteItem."""
+    hold_report: Callable[[int, _sentry.Report], None]
+    """Is called before finish, with what Sentry is to get if the failure turns out to be final."""
+
+    @functools.cached_property
+    def packages(self) -> frozenset[str]:
+        return packages_of(self.app)
 
     @functools.cached_property
     def batcher(self) -> Batcher:
         return Batcher(lambda method, request: self.app.client.aio.call(method, request, idempotent=True))
+
+
+def packages_of(app: App) -> frozenset[str]:
+    return _sources.packages_of({name: task.function for name, task in app.tasks.copy().items()})
 
 
 class Attempt:
@@ -99,6 +110,8 @@ class Attempt:
         self.execution._carillon_make_scheduler = functools.partial(_scheduler, host, number, lease)
         self.thread_calls: set[Future[Any]] = set()
         """The unfinished calls that an async task has passed to threads."""
+        self.call_threads: set[int] = set()
+        """The threads in which those calls are running."""
         self.logged_error: BaseException | None = None
         """An exception whose traceback a framework has logged."""
         self.has_returned = self.is_stuck = False
@@ -109,6 +122,8 @@ class Attempt:
         self._task = host.app.tasks.get(self._kind)
         self._payload = lease.get("payload", "")
         self._has_payload_ref = bool(lease.get("payloadRef"))
+        self._deadline = lease["received"] + _timeout_of(lease)
+        self._was_forced = False
         self._coroutine: Abandonable | None = None
         self._thread: int | None = None
         self._thread_lock = threading.Lock()
@@ -118,6 +133,8 @@ class Attempt:
         context.run(running.set, self.execution)
         context.run(active.set, self)
         context.run(_waiting.observer.set, self._waiting_for_result)
+        context.run(_tracing.continue_trace, self.execution.headers)
+        context.run(_sentry.begin_attempt, self._sentry_tags)
         _django_connections.check_shared_thread_at_next_use()  # A plain task can reach it too, through asyncio.run.
         if self._task and inspect.iscoroutinefunction(self._task.function):
             self._coroutine = Abandonable(self._run_async())
@@ -146,8 +163,21 @@ class Attempt:
                 _background.post(self.execution._carillon_scheduler().wake)
             if self._coroutine:
                 self._coroutine.cancel()
-        if reason == "timeout" and not self._coroutine:
+        if reason == "timeout" and not self._coroutine and not self.host.options.in_own_process:
             self.host.loop.call_later(_FORCE_DELAY, self._force)
+
+    def force_in_own_process(self) -> None:
+        """Raises Interrupted wherever the task is still running. It is called in a signal handler, so that also ends a blocking call."""
+        self._was_forced = True
+        if not self.execution.reason and time.monotonic() >= self._deadline:  # The event loop has had no chance to read the reason.
+            self.execution.reason = "timeout"
+        for thread in self.call_threads.copy():
+            raise_in_thread(thread, Interrupted)
+        if self._coroutine and self._thread and not self.execution.cancelled.is_set():  # The task blocks the event loop.
+            raise_in_thread(self._thread, Interrupted)
+        elif self._thread_id is not None and not _is_unwinding():
+            self._thread_id = None
+            _gevent.raise_in_main(Interrupted(self.execution.reason))
 
     def abandon(self) -> None:
         """Keeps a stuck task from delaying the end of the event loop."""
@@ -224,6 +254,7 @@ class Attempt:
         self._finish(outcome)
 
     async def _run_async(self) -> None:
+        self._thread = threading.get_ident()
         try:
             result = None
             async with contextlib.AsyncExitStack() as stack:
@@ -234,9 +265,13 @@ class Attempt:
             outcome = self._success(result)
         except BaseException as error:
             outcome = self._failure(error)
-        while self.thread_calls and self.execution.reason == "timeout":  # Otherwise each retry could leave another thread behind.
+        while self.thread_calls and self._waits_for_threads():
             await asyncio.sleep(0.05)
         self._finish(outcome)
+
+    def _waits_for_threads(self) -> bool:
+        """Otherwise each retry after a timeout could leave another thread behind, and a process would be killed while they clean up."""
+        return self.execution.reason == "timeout" or (self.host.options.in_own_process and self.execution.reason is not None)
 
     async def await_task(self, coroutine: Awaitable[Any]) -> Any:
         """Awaits an async task, and then the durable calls that it has left in progress."""
@@ -311,11 +346,15 @@ class Attempt:
             return {"snoozed": error._carillon_message}
         if isinstance(error, Interrupted | asyncio.CancelledError) and self.execution.reason:
             if self.execution.reason != "timeout":
-                return {"failed": {"error": f"interrupted: {self.execution.reason}"}}
+                if self._was_forced:  # Its traceback shows what did not stop when it was asked to.
+                    self._log_failure(f"was interrupted ({self.execution.reason})", error)
+                return {"failed": {"error": f"interrupted: {self.execution.reason}", **self._origin(error)}}
             self._log_failure("timed out", error)
-            return {"failed": {"error": ""}}
+            timeout = TimeoutError("the attempt timed out").with_traceback(error.__traceback__)
+            self._prepare_report(timeout)
+            return {"failed": {"error": "", **self._origin(timeout)}}
         text = "".join(traceback.format_exception_only(error)).strip()
-        failed: Message = {"error": text}
+        failed: Message = {"error": text, **self._origin(error)}
         if isinstance(error, NonRetryable | RetryAfter | ServerNeedsUpgrade | _Recorded):
             failed["error"] = text.partition(": ")[2] or text
         if isinstance(error, NonRetryable | _Recorded):
@@ -330,12 +369,37 @@ class Attempt:
         # Waiting uses no attempt, so a later one suggests that the server fails the job instead.
         if not isinstance(error, Cancelled) and ("waitForUpgrade" not in failed or self.execution.attempt > 1):
             self._log_failure("failed", error)
+        self._prepare_report(error)
         return {"failed": failed}
+
+    def _origin(self, error: BaseException) -> Message:
+        """An error outside the application's code, as in an argument of the wrong type, is located at the task's definition."""
+        error = _sources.first_error(error)
+        frames = [*_sources.frames_of(error), *(_sources.definition_of(self._task.function) if self._task else ())]
+        return _sources.origin(_sources.type_name(error), _sources.location(frames, self.host.packages))
+
+    def _sentry_tags(self) -> dict[str, str]:
+        execution = self.execution
+        return _sentry.tags_of(self._kind, execution.queue, execution.job_id, execution.id, execution.attempt)
+
+    def _prepare_report(self, error: BaseException) -> None:
+        if report := _sentry.prepare(error, self._kind, self.execution.attempts_left() > 0):
+            self.host.hold_report(self._number, report)
 
     def _log_failure(self, verb: str, error: BaseException) -> None:
         task = f"task {self._kind}" if self._kind else "the worker"
         unlogged = None if error is self.logged_error else error
         _warn("%s %s in attempt %d of job %s", task, verb, self.execution.attempt, self.execution.job_id, error=unlogged)
+
+
+def _timeout_of(lease: Message) -> float:
+    return parse_duration(lease["attemptTimeout"]) if "attemptTimeout" in lease else math.inf
+
+
+def _is_unwinding() -> bool:
+    """Reports whether this thread is already cleaning up after an interruption."""
+    error = sys.exc_info()[1]
+    return any(isinstance(found, Interrupted) for found in (error, error and error.__context__))
 
 
 def _scheduler(host: Host, number: int, lease: Message, journal: Journal) -> Scheduler:
@@ -344,7 +408,7 @@ def _scheduler(host: Host, number: int, lease: Message, journal: Journal) -> Sch
         with contextlib.suppress(RuntimeError):  # The worker has ended.
             host.loop.call_soon_threadsafe(host.send, (kind, number, *details))
 
-    timeout = parse_duration(lease["attemptTimeout"]) if "attemptTimeout" in lease else math.inf
+    timeout = _timeout_of(lease)
     item: Message = {"executionId": lease["executionId"], "leaseToken": lease["leaseToken"]}
     if host.options.in_own_process and timeout < math.inf:
         item["workerEnforcesTimeout"] = True

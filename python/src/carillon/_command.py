@@ -34,6 +34,7 @@ _OPTIONS: dict[str, tuple[dict[str, Any], str]] = {
     "max_tasks_per_process": (_COUNT, "replace a process after this many tasks"),
     "max_memory_per_process": ({"metavar": "SIZE"}, "replace a process that uses more after a task, such as 500MiB"),
     "max_prefetch": (_COUNT, "how many jobs may wait for a process while tasks are short (default: 250)"),
+    "kill_after": (_SECONDS, "how long an interrupted task has to clean up before its process is killed (default: 5)"),
     "lease": (_SECONDS, "the lease duration (default: each job's own)"),
     "grace": (_SECONDS, "how long tasks may run after a signal (default: 20)"),
     "name": ({}, "the worker's name in histories (default: the host name and process id)"),
@@ -42,6 +43,7 @@ _OPTIONS: dict[str, tuple[dict[str, Any], str]] = {
     "max_stuck": (_COUNT, "exit when this many tasks are stuck; -1: never (default: the concurrency)"),
     "wait_for_upgrade": (_SECONDS, "how long a job with an unknown task or argument waits for a newer worker (default: 3600)"),
     "linger": (_SECONDS, "how long a task that waits in a durable call stays in memory before it is suspended (default: 1)"),
+    "health_address": ({"metavar": "HOST:PORT"}, "serve GET /healthz there, such as :8080 (default: CARILLON_HEALTH_ADDRESS)"),
 }
 """The flags that are named after an option of Worker, with their settings and help."""
 
@@ -51,6 +53,7 @@ def add_worker_flags(parser: argparse.ArgumentParser, default_queues: str = "the
     parser.add_argument("-c", "--concurrency", type=int, metavar="N", help="how many tasks run at once without --processes (default: 10)")
     for option, (settings, text) in _OPTIONS.items():
         parser.add_argument("--" + option.replace("_", "-"), help=text, **settings)
+    parser.add_argument("--reload", action="store_true", help="restart when a source file changes, for development (needs watchfiles)")
     parser.add_argument("--log-level", type=str.lower, choices=["debug", "info", "warning", "error"], default="info", help="default: info")
 
 
@@ -58,7 +61,7 @@ def run_worker(app: App, flags: Mapping[str, Any], load: Callable[[], App]) -> N
     """Works until a signal, and exits after a fatal error. load is pickled, and returns the app in a new interpreter."""
     # This has no effect if the app has configured logging itself.
     logging.basicConfig(level=flags["log_level"].upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s")
-    options = {option: flags[option] for option in ("concurrency", *_OPTIONS) if flags[option] is not None}
+    options = {option: flags[option] for option in ("concurrency", *_OPTIONS) if flags.get(option) is not None}
     try:
         worker = Worker(app, flags["queue"], **options)
     except ValueError as error:

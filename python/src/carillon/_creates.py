@@ -8,6 +8,7 @@ from datetime import datetime
 
 from ._connection import Connection, backoff, mark_ambiguous
 from ._sequences import SequenceId, failed_sequences, send_in_order, to_retry
+from ._tracing import with_trace
 from ._wire import Message, batches, new_job_id, new_key, timestamp
 from .errors import CarillonError
 from .options import revision_needed
@@ -20,7 +21,7 @@ def create_request(spec: Message, idempotency_key: str | None, create_before: da
     if idempotency_key is None and not spec.keys() & {"id", "uniqueKey", "debounceKey"}:
         spec = {**spec, "id": new_job_id()}
     deadline = {"createBefore": timestamp("create_before", create_before)} if create_before else {}
-    return {"job": spec, "idempotencyKey": idempotency_key or new_key(), **deadline}
+    return {"job": with_trace(spec), "idempotencyKey": idempotency_key or new_key(), **deadline}
 
 
 def request_revision(request: Message) -> tuple[int, str]:

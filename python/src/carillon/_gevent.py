@@ -20,6 +20,14 @@ def is_active() -> bool:
     return bool(monkey and (monkey.is_module_patched("threading") or monkey.is_module_patched("socket")))
 
 
+def raise_in_main(error: BaseException) -> None:
+    """Raises an exception from a signal handler. With gevent, a handler runs in whichever greenlet is current, usually the hub."""
+    gevent = sys.modules["gevent"] if is_active() else None
+    if not gevent or (main := gevent.get_hub().parent) is gevent.getcurrent():
+        raise error
+    gevent.get_hub().loop.run_callback_threadsafe(main.throw, error)
+
+
 def _original(module: str, name: str) -> Any:
     return sys.modules["gevent.monkey"].get_original(module, name)
 

@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
+from . import _sentry
 from ._attempt import Host, active
 
 
@@ -43,24 +44,63 @@ class Forward(logging.Handler):
         try:
             self.format(record)  # sets message and exc_text
             fields = vars(record) | {"msg": record.message, "args": None, "exc_info": None}
-            self._send(("record", {key: _plain(value) for key, value in fields.items()}, _has_own_handler(record.name)))
+            plain = {key: _plain(value) for key, value in fields.items()}
+            self._send(("record", plain, _has_own_handler(record.name), _sentry.is_active()))
         except Exception:
             self.handleError(record)
 
 
-def replay(fields: dict[str, Any], was_handled: bool) -> None:
-    """If a handler below the root has had the record in the task process, its counterpart here is skipped."""
+def replay(fields: dict[str, Any], was_handled: bool, sentry_has_seen: bool) -> None:
+    """If a handler below the root, or Sentry, has had the record in the task process, its counterpart here is skipped."""
     record = logging.makeLogRecord(fields)
-    if not was_handled:
-        logging.getLogger(record.name).handle(record)
-    elif logging.root.handlers:
-        logging.root.callHandlers(record)
+    logger = logging.root if was_handled else logging.getLogger(record.name)
+    if was_handled and not logger.handlers:
+        return
+    if not sentry_has_seen:
+        logger.handle(record)
+    elif not logger.disabled and logger.filter(record):
+        _call_handlers(logger, record)
 
 
-def levels() -> dict[str, int]:
-    """Returns the levels that are set, by logger name."""
+def _call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
+    """Does what Logger.callHandlers does, which Sentry has patched."""
+    handlers = list(logger.handlers)
+    while logger.propagate and logger.parent:
+        logger = logger.parent
+        handlers += logger.handlers
+    for handler in handlers:
+        if record.levelno >= handler.level:
+            handler.handle(record)
+    if not handlers:
+        _last_resort(record)
+
+
+def enable_own_loggers() -> None:
+    """Undoes disable_existing_loggers, the default of logging.config, for the SDK, which is usually imported before that runs."""
+    for name, logger in _loggers().items():
+        if name.partition(".")[0] == "carillon":
+            logger.disabled = False
+
+
+class Levels:
+    """The state of the worker's loggers. A task process imports modules in another order, so its configuration would disable others."""
+
+    def __init__(self) -> None:
+        self._levels = {name: logger.level for name, logger in _loggers().items() if logger.level or not name}
+        self._enabled = {name for name, logger in _loggers().items() if not logger.disabled}
+
+    def apply(self) -> None:
+        for name, logger in _loggers().items():
+            if name in self._enabled:
+                logger.disabled = False
+        enable_own_loggers()
+        for name, level in self._levels.items():
+            logging.getLogger(name).setLevel(level)
+
+
+def _loggers() -> dict[str, logging.Logger]:
     loggers = {"": logging.root, **logging.root.manager.loggerDict}
-    return {name: logger.level for name, logger in loggers.items() if isinstance(logger, logging.Logger) and (logger.level or not name)}
+    return {name: logger for name, logger in loggers.items() if isinstance(logger, logging.Logger)}
 
 
 def _plain(value: object) -> object:

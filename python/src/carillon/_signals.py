@@ -1,4 +1,4 @@
-"""Handles the signals that stop a worker."""
+"""Handles the signals that stop a worker or a task."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
+
+FORCE_SIGNAL: int = getattr(signal, "SIGRTMIN", getattr(signal, "SIGUSR2", 0))
+"""Makes a task process raise Interrupted in its task. Applications rarely use it."""
 
 _SAME_SIGNAL = 0.2
 """Signals within this many seconds count as one, because a wrapper may forward what the whole process group has received."""

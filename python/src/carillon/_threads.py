@@ -49,12 +49,19 @@ class Executor(ThreadPoolExecutor):
     has_stuck_calls = False
 
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        attempt = active.get(None)
+        threads = attempt.call_threads if attempt else set()
+
         def run() -> T:
             _django_connections.check_at_next_use()
-            return function(*args, **kwargs)
+            threads.add(threading.get_ident())
+            try:
+                return function(*args, **kwargs)
+            finally:
+                threads.discard(threading.get_ident())
 
         call = super().submit(run)
-        if attempt := active.get(None):
+        if attempt:
             attempt.thread_calls.add(call)
             call.add_done_callback(attempt.thread_calls.discard)
         return call

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, ov
 from . import _values
 from ._settings import ClientOptions
 from ._signature import Signature
+from ._tracing import with_trace
 from ._wire import Message
 from .client import Client, JobHandle
 from .execution import Execution
@@ -55,7 +56,7 @@ class Job(Generic[R_co]):
     def _as_child(self) -> Message:
         if self.idempotency_key or self.create_before:
             raise ValueError("a child cannot have idempotency_key or create_before, because its name identifies it")
-        return self.spec
+        return with_trace(self.spec)
 
 
 class Task(Generic[P, R, Returned]):

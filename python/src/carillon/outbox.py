@@ -16,6 +16,7 @@ from ._databases import for_async, for_blocking
 from ._databases.base import Adapter, AsyncAdapter
 from ._databases.bridge import run_inline
 from ._once import Once, is_key, log, prune
+from ._tracing import with_trace
 from ._wire import Duration
 from .app import Job
 from .execution import NonRetryable
@@ -111,7 +112,7 @@ def _row(job: Job[Any], sequence_key: str | None) -> tuple[str | None, ...]:
     for field in ("id", "tenant", "queue"):
         if not isinstance(name := job.spec.get(field, ""), str) or not re.fullmatch("[A-Za-z0-9._:@+{}-]{0,128}", name):
             raise ValueError(f"{field} must have at most 128 letters, digits and ._:@+{{}}-, but is {name!r:.140}")
-    if len(text := json.dumps(job.spec)) > _MAX_JOB_BYTES:
+    if len(text := json.dumps(with_trace(job.spec))) > _MAX_JOB_BYTES:
         raise ValueError(f"the job has {len(text)} bytes of JSON, and the limit is 4 MiB")
     if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):
         raise ValueError("idempotency_key must have 1 to 128 printable ASCII characters")

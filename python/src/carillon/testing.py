@@ -66,6 +66,7 @@ class Server:
         """
         self.connect(app)
         defaults: dict[str, Any] = {"name": f"test-{len(self._workers) + 1}", "grace": 0, "wait_for_upgrade": 0, "linger": 0}
+        defaults["health_address"] = ""  # Workers would compete for the address in the environment.
         worker = Worker(app, **(defaults | options))
         worker._carillon_run.options = dataclasses.replace(worker._carillon_run.options, forces_replay=force_replay)
         run = self._cleanup.enter_context(ThreadPoolExecutor(1)).submit(worker.run)

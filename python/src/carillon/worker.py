@@ -19,8 +19,8 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
-from . import _loading, _logs, _resources, _signals, _threads
-from ._attempt import Attempt, AttemptOptions, Host
+from . import _health, _loading, _logs, _resources, _sentry, _signals, _threads
+from ._attempt import Attempt, AttemptOptions, Host, packages_of
 from ._leases.channel import Config, LeaseProcess, PoolConfig
 from ._wire import Duration, Message, duration, seconds
 from .app import App
@@ -28,6 +28,8 @@ from .app import App
 log = logging.getLogger("carillon.worker")
 
 _MAX_PROCESSES = 1024
+_DEFAULT_KILL_AFTER = 5.0
+_MAX_KILL_AFTER = 600
 
 
 class Worker:
@@ -40,6 +42,8 @@ class Worker:
     max_tasks_per_process: replaces a process after this many tasks.
     max_memory_per_process: replaces a process whose resident memory exceeds this after a task. In bytes, or such as "500MiB".
     max_prefetch: how many claimed jobs may wait for a process while tasks are short. Default: 250.
+    kill_after: how long a task in a process has to clean up after Interrupted is raised in it, up to 10 minutes. Its process is then
+        killed. Default: 5 seconds.
     lease: how long the worker may go without a heartbeat before it loses a job. Default: each job's own lease.
     grace: how long running tasks may continue after a stop. They are then interrupted, and their jobs released.
     name: identifies the worker in histories. Default: the host name and process id.
@@ -50,6 +54,7 @@ class Worker:
     wait_for_upgrade: how long a job with an unknown task or argument waits for a newer worker, up to 7 days.
     linger: how long a task that waits in a durable call stays in memory before it is suspended, up to a minute. 0 turns that off.
         One task is suspended sooner whenever the worker has no free slot.
+    health_address: where to serve the health probe, GET /healthz, such as ":8080". Default: CARILLON_HEALTH_ADDRESS, or nowhere.
     """
 
     def __init__(
@@ -70,6 +75,8 @@ class Worker:
         max_stuck: int | None = None,
         wait_for_upgrade: Duration = 3600,
         linger: Duration = 1,
+        kill_after: Duration | None = None,
+        health_address: str | None = None,
     ) -> None:
         if isinstance(queues, str):
             queues = [queues]
@@ -81,6 +88,8 @@ class Worker:
         slots = _slots(concurrency, processes)
         if processes is None and (max_tasks_per_process, max_memory_per_process, max_prefetch) != (None, None, None):
             raise ValueError("max_tasks_per_process, max_memory_per_process and max_prefetch need processes")
+        if processes is None and kill_after is not None:
+            raise ValueError("kill_after needs processes, because a thread cannot be killed")
         if stuck_after is not None and not seconds("stuck_after", stuck_after):
             raise ValueError("stuck_after must be positive")
         upgrade_seconds = seconds("wait_for_upgrade", wait_for_upgrade)
@@ -105,7 +114,11 @@ class Worker:
             seconds("grace", grace),
             stuck_after=None if stuck_after is None else seconds("stuck_after", stuck_after),
             max_stuck=math.inf if max_stuck == -1 else slots if max_stuck is None else _count("max_stuck", max_stuck, 1, slots),
-            pool=None if processes is None else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, capture_logs),
+            pool=None
+            if processes is None
+            else _pool(max_tasks_per_process, max_memory_per_process, max_prefetch, kill_after, capture_logs),
+            health_address=_health.parse_address(health_address),
+            blocked_after=_health.BLOCKED_AFTER,
         )
         options = AttemptOptions(upgrade_seconds, seconds("linger", linger), in_own_process=processes is not None)
         self._carillon_run = _Run(self, app, config, capture_logs, options)
@@ -114,7 +127,7 @@ class Worker:
         """Works until stop is called or, in the main thread, until SIGTERM, SIGINT or SIGHUP. A second signal ends the grace period.
 
         It outlasts outages. It raises CarillonError if the server rejects its claims permanently, WorkerStuck at max_stuck, and
-        RuntimeError if its processes cannot start. It calls run_async, so a subclass needs to override only that.
+        RuntimeError if its processes or its health probe cannot start. It calls run_async, so a subclass needs to override only that.
         """
         with _signals.on_stop_signals(self.stop):
             asyncio.run(self._carillon_run.run_on_own_loop())
@@ -126,6 +139,13 @@ class Worker:
     def stop(self) -> None:
         """Begins a graceful shutdown and returns. A second call ends the grace period. It is safe in any thread and in signal handlers."""
         self._carillon_run.stop()
+
+    def health_problem(self) -> str | None:
+        """Returns why the worker cannot work, or None if it can, as its health probe does. It is safe in any thread, and never blocks.
+
+        A worker is healthy while it is busy, while it stops gracefully, and while the server is unreachable.
+        """
+        return self._carillon_run.health_problem()
 
 
 class _Run:
@@ -144,6 +164,8 @@ class _Run:
         self._own_executor: _threads.Executor | None = None  # That of the loop that Worker.run has created.
         self._is_in_run_async = False
         self._has_run = False
+        self._status: _health.Status | None = None  # Set while the lease process runs.
+        self._reports = _sentry.Reports()
 
     async def run_on_own_loop(self) -> None:
         self._own_executor = self._install_executor(owns_loop=True)
@@ -171,21 +193,28 @@ class _Run:
     def stop(self) -> None:
         self._leases.stop()
 
+    def health_problem(self) -> str | None:
+        status = self._status
+        return status.problem() if status else "the worker is not running"
+
     def _install_executor(self, *, owns_loop: bool) -> _threads.Executor | None:
         return _threads.install_executor(self._config.concurrency + 32, owns_loop)
 
     async def _serve(self, executor: _threads.Executor | None) -> None:
+        _logs.enable_own_loggers()
         config = self._final_config()
         name = self._worker.name
-        host = Host(name, self._app, asyncio.get_running_loop(), self.options, self._leases.send_paced, self._finish)
+        host = Host(name, self._app, asyncio.get_running_loop(), self.options, self._leases.send_paced, self._finish, self._reports.hold)
         capture = _logs.Capture(host)
         if self._capture_logs and not config.pool:
             logging.root.addHandler(capture)
         processes = f" with {config.concurrency} processes" if config.pool else ""
         log.info("worker %s is serving the queues %s%s", name, ", ".join(self._worker.queues), processes)
+        status = self._status = _health.Status("the worker's event loop or its lease process", config.blocked_after)
         try:
-            await self._leases.run(config, lambda message: self._receive(host, message))
+            await self._leases.run(config, lambda message: self._receive(host, status, message))
         finally:
+            self._status = None
             if stuck := self._stuck():
                 _threads.limit_exit(stuck)
                 if executor:
@@ -204,10 +233,11 @@ class _Run:
         """Adds what is known only when the worker runs."""
         if not self._config.pool:
             return dataclasses.replace(self._config, may_kill_worker=threading.current_thread() is threading.main_thread())
-        setup = pickle.dumps((self._worker.name, _loading.Loader(self._app, self.load), _logs.levels(), self._capture_logs, self.options))
-        return dataclasses.replace(self._config, pool=dataclasses.replace(self._config.pool, setup=setup))
+        loader = _loading.Loader(self._app, self.load)
+        setup = pickle.dumps((self._worker.name, loader, _logs.Levels(), _sentry.relay(), self._capture_logs, self.options))
+        return dataclasses.replace(self._config, pool=dataclasses.replace(self._config.pool, packages=packages_of(self._app), setup=setup))
 
-    def _receive(self, host: Host, message: tuple[Any, ...]) -> None:
+    def _receive(self, host: Host, status: _health.Status, message: tuple[Any, ...]) -> None:
         match message:
             case ("start", number, lease):
                 started = self._attempts[number] = Attempt(host, number, lease)
@@ -229,8 +259,19 @@ class _Run:
                 self._worker.attempts_started = total
             case ("log", level, text):
                 log.log(level, "%s", text)
-            case ("record", fields, was_handled):
-                _logs.replay(fields, was_handled)
+            case ("record", *details):
+                _logs.replay(*details)
+            case ("ping", problem):
+                status.update(problem)
+                self._leases.send(("pong",))
+            case ("report", number, data):
+                self._reports.hold(number, data)
+            case ("dead", *details):
+                self._reports.send(*details)
+            case ("not dead", number):
+                self._reports.discard(number)
+            case ("sentry", data):
+                _sentry.Report.unpack(data).send()
 
     def _finish(self, number: int, outcome: Message) -> None:
         del self._attempts[number]
@@ -255,11 +296,16 @@ def _slots(concurrency: int | None, processes: int | str | None) -> int:
     return _count("processes", processes, 1, _MAX_PROCESSES)
 
 
-def _pool(max_tasks: int | None, max_memory: int | str | None, max_prefetch: int | None, capture_logs: bool) -> PoolConfig:
+def _pool(
+    max_tasks: int | None, max_memory: int | str | None, max_prefetch: int | None, kill_after: Duration | None, capture_logs: bool
+) -> PoolConfig:
+    if kill_after is not None and seconds("kill_after", kill_after) > _MAX_KILL_AFTER:
+        raise ValueError(f"kill_after must be at most 10 minutes, but is {kill_after}")
     return PoolConfig(
         max_tasks=math.inf if max_tasks is None else _count("max_tasks_per_process", max_tasks, 1, 10**9),
         max_memory=math.inf if max_memory is None else _resources.memory_limit("max_memory_per_process", max_memory),
         max_prefetch=250 if max_prefetch is None else _count("max_prefetch", max_prefetch, 0, 1000),
+        kill_after=_DEFAULT_KILL_AFTER if kill_after is None else seconds("kill_after", kill_after),
         capture_logs=capture_logs,
         interpreter_flags=subprocess._args_from_interpreter_flags(),  # type: ignore[attr-defined]  # such as -O, as in multiprocessing
     )

@@ -11,10 +11,12 @@ The processes exchange tuples, in which a number identifies an attempt:
     from an attempt:      ("line", number, time, level, text), ("checkpoint", number, base64), ("waiting", number, 1 or -1),
                           ("lost", number), ("lingering", number, whether it is)
     to the worker:        ("start", number, lease), ("interrupt", number, reason), ("stuck", number, text), ("started", total),
-                          ("suspend", number), ("log", level, text), ("record", fields, was handled), ("exit", error or None)
-    from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("stop",)
+                          ("suspend", number), ("log", level, text), ("ping", problem or None), ("exit", error or None),
+                          ("dead", number, failed, tags, whether the server has confirmed it), ("not dead", number) after a failure
+    from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("pong",), ("stop",)
     to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease), ("interrupt", reason), ("suspend",)
-    from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory), ("record", fields, was handled)
+    from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory)
+    and on to the worker: ("record", fields, was handled, Sentry has seen it), ("report", number, bytes), ("sentry", bytes)
 
 Within the lease process, a runner also reports ("timeout", number) and ("fatal", error).
 """

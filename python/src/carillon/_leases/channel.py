@@ -17,6 +17,7 @@ from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from typing import IO, Any
 
+from .._health import Address
 from .._settings import Settings
 from .._wire import Message
 
@@ -35,7 +36,7 @@ _MAX_QUEUED = 1000
 
 
 class StartFailed(RuntimeError):
-    """A task process cannot load the app."""
+    """A task process cannot load the app, or the health probe cannot listen."""
 
 
 @dataclass(frozen=True)
@@ -44,8 +45,11 @@ class PoolConfig:
     max_memory: float
     """In bytes. Like max_tasks, it may be infinite."""
     max_prefetch: int
+    kill_after: float
     capture_logs: bool
     interpreter_flags: list[str]
+    packages: frozenset[str] = frozenset()
+    """The packages that declare the tasks."""
     setup: bytes = b""
     """What a task process needs to load the app. The lease process does not unpickle it."""
 
@@ -60,6 +64,9 @@ class Config:
     stuck_after: float | None
     max_stuck: float
     pool: PoolConfig | None
+    health_address: Address | None
+    blocked_after: float
+    """After how many seconds an event loop that does not respond makes the worker unhealthy."""
     may_kill_worker: bool = False
     """Whether tasks run on the program's main thread, so that the program is useless while one of them blocks it."""
 

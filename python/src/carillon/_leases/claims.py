@@ -34,6 +34,8 @@ class Claims:
     def __init__(self, connection: Connection, config: Config, reporter: Reporter) -> None:
         self.linger = 0.0
         """How many seconds free slots should wait for the others, so that short tasks share one exchange."""
+        self.denial = ""
+        """The code with which the server has refused the worker's credentials, while it keeps doing so."""
         self._connection = connection
         self._config = config
         self._reporter = reporter
@@ -95,6 +97,9 @@ class Claims:
     async def _poll(self, request: Message, wait: str) -> Message:
         def failed(error: CarillonError) -> None:
             request["firstTry"] = False
+            self.denial = error.code if error.code in _DENIALS else ""
+            if self.denial:  # A long poll would hide that a new token has been accepted.
+                request["wait"] = "0s"
             if time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
                 self._failure_logged = time.monotonic()
                 log.warning("claim failed, retrying until it is accepted: %s", error)
@@ -114,6 +119,7 @@ class Claims:
                 failed(error)
                 tries += 1
                 await asyncio.sleep(backoff(tries, error.retry_after))
+        self.denial = ""
         if self._failure_logged > -math.inf:
             self._failure_logged = -math.inf
             log.info("claims are succeeding again")

@@ -11,12 +11,16 @@ from collections.abc import Callable
 from datetime import datetime, timezone
 
 from .._granted import task_name
+from .._sentry import tags_of
+from .._sources import ORIGIN_FIELDS, TIMEOUT_TYPE, origin
 from .._wire import Message, clean_text, first_bytes, parse_duration, timestamp
 from ..execution import Reason
 
 TIMED_OUT = "attempt timed out"
 """The server recognizes the report of a timeout by these first words."""
 
+_ORIGIN_LEVEL = 5
+"""The server stores the type and location of an error from this level on. Some servers below it reject them."""
 _MAX_ERROR_BYTES = 4096
 _MAX_LINE_BYTES = 4096
 _HEAD_BYTES = 16 << 10
@@ -97,6 +101,12 @@ class Lease:
         self.checkpoint: str | None = None
         """The last checkpoint, in base64, until the server has stored or rejected it."""
         self.next_checkpoint = -math.inf
+        self.failed: Message | None = None
+        """The API's Failed, once the task has failed or timed out, even if the job is released instead."""
+        self._queue: str = granted.get("queue", "")
+        self._attempt: int = granted.get("attempt", 1)
+        self._is_last = granted.get("atMostOnce") or self._attempt - granted.get("uncountedAttempts", 0) >= granted.get("maxAttempts", 1)
+        self._sends_origin = granted.get("level", 0) >= _ORIGIN_LEVEL
 
     def __str__(self) -> str:
         return f"task {self.kind} of job {self.job_id}"
@@ -123,17 +133,41 @@ class Lease:
 
     def completion(self, outcome: Message) -> Message:
         """Returns the CompleteItem for what the task did, given why it was asked to stop."""
-        failed = outcome.get("failed")
+        failed = self.failed = self._failure(outcome["failed"]) if "failed" in outcome else None
         if failed is not None and self.reason == "shutdown" and not failed.get("nonRetryable"):
             outcome = {"released": {}}
-        elif failed is not None and self.reason == "timeout":
-            outcome = failure(f"{TIMED_OUT}: {failed['error']}" if failed["error"] else TIMED_OUT)
         elif failed is not None:
-            outcome = {"failed": failed | failure(failed["error"])["failed"]}
+            outcome = {"failed": dict(failed) if self._sends_origin else without_origin(failed)}
         lines = self.log.unsent()
         self.log = Log()
         return {**self.reference, **outcome, **({"logs": lines} if lines else {})}
 
+    def _failure(self, failed: Message) -> Message:
+        if self.reason == "timeout":
+            kept = {name: failed[name] for name in ORIGIN_FIELDS if name in failed}
+            failed = {"error": f"{TIMED_OUT}: {failed['error']}" if failed["error"] else TIMED_OUT, **kept}
+        return failed | {"error": _error_text(failed["error"])}
 
-def failure(text: str) -> Message:
-    return {"failed": {"error": first_bytes(clean_text(text), _MAX_ERROR_BYTES).decode()}}
+    def may_be_dead(self) -> bool:
+        """Is for an outcome that the server has rejected, as it does if it has already ended the attempt at its timeout."""
+        return self.reason == "timeout" and bool(self._is_last)
+
+    def dead_letter(self) -> tuple[Message, dict[str, str]]:
+        """Returns the API's Failed and the tags for Sentry, given that the job has become a dead letter."""
+        if self.reason == "timeout":
+            unreported = failure(TIMED_OUT, origin(TIMEOUT_TYPE))
+        else:
+            unreported = failure("the job has become a dead letter, because it may not start again", origin("carillon.Interrupted"))
+        return self.failed or unreported["failed"], tags_of(self.kind, self._queue, self.job_id, self.id, self._attempt)
+
+
+def failure(text: str, origin: Message) -> Message:
+    return {"failed": {"error": _error_text(text), **origin}}
+
+
+def without_origin(failed: Message) -> Message:
+    return {name: value for name, value in failed.items() if name not in ORIGIN_FIELDS}
+
+
+def _error_text(text: str) -> str:
+    return first_bytes(clean_text(text), _MAX_ERROR_BYTES).decode()

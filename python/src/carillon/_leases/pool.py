@@ -14,7 +14,7 @@ from ..execution import Reason
 from .channel import PoolConfig
 from .lease import Lease
 from .runner import Runner
-from .slot import EXIT_TIMEOUT, KILL_DELAY, Slot, State
+from .slot import EXIT_TIMEOUT, FORCE_DELAY, Slot, State
 
 _MAX_WAIT = 1.0
 """After this many seconds without a process, or after a tenth of its timeout, a job is released for other workers."""
@@ -25,11 +25,11 @@ _WINDOW_SHARE = 0.4
 class Pool(Runner):
     """Prefetched jobs wait here rather than in a process, so that a crash or a slow task does not affect them."""
 
-    stop_time = KILL_DELAY
     lingers = False
 
     def __init__(self, size: int, config: PoolConfig, handle: Callable[[tuple[Any, ...]], None], changed: Callable[[], None]) -> None:
         super().__init__(handle)
+        self.stop_time = FORCE_DELAY + config.kill_after
         self._changed = changed
         self._slots = [Slot(config, handle, self._slot_changed) for _ in range(size)]
         self._idle: dict[Slot, None] = {}  # an ordered set
@@ -43,6 +43,9 @@ class Pool(Runner):
 
     def slots(self) -> int:
         return len(self._idle) + len(self._busy)
+
+    def cannot_start(self) -> bool:
+        return all(slot.cannot_start for slot in self._slots)
 
     def prefetch(self) -> int:
         """Expects as many short tasks to end in the next window as in the last."""

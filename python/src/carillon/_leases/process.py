@@ -15,11 +15,13 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from .._connection import Connection
+from .._sources import origin
 from .._wire import Message
 from ..errors import CarillonError, WorkerStuck
 from ..execution import Reason
-from .channel import Config, receive
+from .channel import Config, StartFailed, receive
 from .claims import Claims
+from .health import Health
 from .heartbeats import Heartbeats
 from .lease import Lease, failure
 from .lingering import Lingering
@@ -33,7 +35,7 @@ from .tasks import Tasks
 log = logging.getLogger("carillon.worker")
 
 _INTERRUPT_WAIT = 3.0
-"""How many seconds interrupted tasks have to return at shutdown before their jobs are released without them."""
+"""How many seconds interrupted tasks have to return at shutdown before their jobs are released without them. A pool may take longer."""
 _DRAIN_TIMEOUT = 10.0
 """For at least how many seconds a stopping worker retries its last outcomes."""
 _CHECKPOINT_WAIT = 5.0
@@ -60,6 +62,7 @@ class _Manager:
             else InWorker(config.concurrency, parent.send, self._handle)
         )
         self._stuck = StuckTasks(config.stuck_after)
+        self._health = Health(parent, config.blocked_after)
         self._upgrades = UpgradeWarning()
         self._lingering = Lingering(self._runner.suspend)
         self._has_backlog = False
@@ -71,6 +74,10 @@ class _Manager:
         self._waiters: dict[asyncio.Future[None], Callable[[], object]] = {}
 
     async def run(self, messages: AsyncIterator[tuple[Any, ...]]) -> None:
+        try:
+            self._health.serve(self._config.health_address)
+        except StartFailed as error:
+            self._fail(error)
         self._tasks.start(self._receive(messages))
         self._tasks.start(self._heartbeats.renew_forever())
         self._tasks.start(self._heartbeats.send_logs_forever())
@@ -110,10 +117,12 @@ class _Manager:
                 self._interrupt(self._running[number], self._running[number].why_ended())
             case ("timeout", number):
                 self._interrupt(self._running[number], "timeout")
-            case ("record" | "started", *_):
+            case ("record" | "started" | "report" | "sentry", *_):
                 self._parent.send(*message)
             case ("alive",):
                 self._parent.responded()
+            case ("pong",):
+                self._health.worker_responded()
             case ("fatal", error):
                 self._fail(error)
             case ("stop",):
@@ -130,8 +139,23 @@ class _Manager:
             deadlock.check(self._running.values(), time.monotonic())
             if not self._parent.is_suspended():
                 self._check_stuck()
+            self._health.update(self._problem())
             await asyncio.sleep(_CHECK_INTERVAL)
         await self._exit_as_orphan()
+
+    def _problem(self) -> str | None:
+        """Returns why the worker cannot work. The probe needs no credentials, so it shows no details."""
+        if self._error:
+            return f"the worker is ending after an error ({type(self._error).__name__}); see its log"
+        if self._stops:
+            return None
+        if self._claims.denial:
+            return f"the server refuses the worker's credentials ({self._claims.denial})"
+        if self._runner.cannot_start():
+            return "the task processes cannot start; see the worker's log"
+        if len(self._stuck.leases) >= self._config.concurrency:
+            return "every slot is held by a task that cannot be stopped"
+        return None
 
     def _check_stuck(self) -> None:
         for lease in self._stuck.check(time.monotonic()):
@@ -224,7 +248,11 @@ class _Manager:
         await self._wait_until(lambda: not lease.checkpoint, _CHECKPOINT_WAIT)
         self._reporter.report(lease, item)
 
-    def _settled(self, lease: Lease) -> None:
+    def _settled(self, lease: Lease, state: str) -> None:
+        if state == "EXECUTION_STATE_DEAD" or (not state and lease.may_be_dead()):
+            self._parent.send("dead", lease.number, *lease.dead_letter(), bool(state))
+        elif lease.failed:
+            self._parent.send("not dead", lease.number)
         self._unreported.remove(lease)
         self._heartbeats.leases.discard(lease)
         self._notify()
@@ -243,9 +271,9 @@ class _Manager:
         await self._wait_until(lambda: not stoppable() or self._stops > 1, self._config.grace)
         for lease in self._running.values():
             self._interrupt(lease, "shutdown")
-        await self._wait_until(lambda: not stoppable(), _INTERRUPT_WAIT)
+        await self._wait_until(lambda: not stoppable(), max(_INTERRUPT_WAIT, self._runner.stop_time + 1))
         for lease in list(self._stuck.leases):
-            self._finish(lease, failure("the task cannot be stopped"))
+            self._finish(lease, failure("the task cannot be stopped", origin("carillon.WorkerStuck")))
         for lease in list(self._running.values()):
             log.warning("releasing %s, although its task has not returned", lease.id)
             self._finish(lease, {"released": {}})

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, send_batch
 from .._node import TooLarge
+from .._sources import ORIGIN_FIELDS
 from .._wire import Message, batches, brief_result, to_base64
 from ..errors import CarillonError
-from .lease import TIMED_OUT, Lease, failure
+from .lease import TIMED_OUT, Lease, failure, without_origin
 from .tasks import Tasks
 
 log = logging.getLogger("carillon.worker")
@@ -38,9 +39,9 @@ class Completion:
 
 
 class Reporter:
-    """Retries each outcome until the server has accepted or rejected it, and then calls settled."""
+    """Retries each outcome until the server has accepted or rejected it, and then calls settled with the new state, if known."""
 
-    def __init__(self, connection: Connection, worker: str, tasks: Tasks, settled: Callable[[Lease], None]) -> None:
+    def __init__(self, connection: Connection, worker: str, tasks: Tasks, settled: Callable[[Lease, str], None]) -> None:
         self._connection = connection
         self._worker = worker
         self._tasks = tasks
@@ -81,7 +82,7 @@ class Reporter:
                 completion.tries += 1
                 asyncio.get_running_loop().call_later(backoff(completion.tries, result.retry_after), self.resend, [completion])
             else:
-                self._settled(completion.lease)
+                self._settled(completion.lease, "" if isinstance(result, CarillonError) else result.get("state", ""))
 
     def _reschedule(self) -> None:
         if self._timer:
@@ -114,7 +115,9 @@ class Reporter:
 def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
     """Reports whether to try again. An outcome that is rejected as invalid becomes a failure, so that the execution is not left leased."""
     lease, item = completion.lease, completion.item
-    if error.code == "invalid_argument" and not isinstance(error, TooLarge) and "waitForUpgrade" in item.get("failed", ()):
+    if error.code == "invalid_argument" and any(name in error.message and name in item.get("failed", ()) for name in ORIGIN_FIELDS):
+        item["failed"] = without_origin(item["failed"])
+    elif error.code == "invalid_argument" and not isinstance(error, TooLarge) and "waitForUpgrade" in item.get("failed", ()):
         log.warning("%s fails after all, because the server is too old to let it wait", lease)
         del item["failed"]["waitForUpgrade"]
     elif error.code == "invalid_argument" and "logs" in item:
@@ -126,7 +129,7 @@ def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
         completion.is_shortened = True
     elif error.code == "invalid_argument" and not completion.is_replaced:
         log.warning("the outcome of %s was rejected, reporting the attempt as failed instead: %s", lease.id, error)
-        completion.item, completion.is_replaced = {**lease.reference, **failure(f"outcome refused: {error}")}, True
+        completion.item, completion.is_replaced = {**lease.reference, **failure(f"outcome refused: {error}", {})}, True
     elif error.code in ("unauthenticated", "permission_denied") and error.not_applied:  # The denial of a single item is final.
         if completion.tries == 0:
             log.warning("the outcome of %s was denied, retrying until the credentials are accepted: %s", lease.id, error)

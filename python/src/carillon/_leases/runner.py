@@ -36,6 +36,10 @@ class Runner(abc.ABC):
     def suspend(self, lease: Lease) -> None:
         """Asks a task that is lingering in a durable call to give up its slot."""
 
+    def cannot_start(self) -> bool:
+        """Reports whether all its processes have failed to start."""
+        return False
+
     def prefetch(self) -> int:
         """Returns how many further jobs it could start soon."""
         return 0

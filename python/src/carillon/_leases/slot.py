@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from .. import _sources
 from .._wire import Message
 from ..execution import Reason
 from .channel import PoolConfig, StartFailed
@@ -19,9 +20,9 @@ from .task_process import TaskProcess
 log = logging.getLogger("carillon.worker")
 
 # All in seconds.
-KILL_DELAY = 2.0
-"""How long an interrupted task has to return. A shutdown waits longer than this."""
-_TIMEOUT_KILL_DELAY = 0.5
+FORCE_DELAY = 2.0
+"""How long a task that was asked to stop has to return, before Interrupted is raised in it."""
+_TIMEOUT_FORCE_DELAY = 0.5
 EXIT_TIMEOUT = 5.0
 _START_TIMEOUT = 300.0
 _RESTART_DELAYS = (1, 2, 4, 8)
@@ -48,6 +49,8 @@ class Slot:
 
     def __init__(self, config: PoolConfig, handle: Callable[[tuple[Any, ...]], None], changed: Callable[[Slot], None]) -> None:
         self.state = State.ABSENT
+        self.cannot_start = False
+        """Whether the last process has failed to start."""
         self._config = config
         self._handle = handle
         self._changed = changed
@@ -68,7 +71,12 @@ class Slot:
         if self.state is State.BUSY:
             self.state = State.INTERRUPTED
             self._process.control("interrupt", reason)
-            self._after(_TIMEOUT_KILL_DELAY if reason == "timeout" else KILL_DELAY, self._process.kill)
+            self._after(_TIMEOUT_FORCE_DELAY if reason == "timeout" else FORCE_DELAY, self._force)
+
+    def _force(self) -> None:
+        if self._config.kill_after:
+            self._process.force()
+        self._after(self._config.kill_after, self._process.kill)
 
     def suspend(self) -> None:
         if self.state is State.BUSY:
@@ -111,7 +119,13 @@ class Slot:
         log.warning("%s", text)
         if self._config.capture_logs:
             self.lease.log.add(time.time(), logging.WARNING, text)
-        return failure(error)
+        if self.lease.reason:
+            error_type = _sources.TIMEOUT_TYPE if self.lease.reason == "timeout" else "carillon.Interrupted"
+        else:
+            error_type = self._process.fatal_signal() or "SystemExit"
+        return failure(
+            error, _sources.origin(error_type, _sources.location(_sources.frames_in(self._process.stack), self._config.packages))
+        )
 
     def _spawn(self) -> None:
         if self._is_closed:
@@ -127,6 +141,7 @@ class Slot:
     def _start_failed(self, why: str) -> None:
         if self._is_closed:
             return
+        self.cannot_start = True
         if self._ready_time == -math.inf or self._failed_starts == len(_RESTART_DELAYS):
             self._is_closed = True
             self._handle(("fatal", StartFailed(f"a task process cannot start: {why}")))
@@ -146,6 +161,7 @@ class Slot:
                 if memory > self._config.max_memory and self._ready_time == -math.inf:
                     log.warning("a new task process has %d MiB, more than max_memory_per_process, so each runs only one task", memory >> 20)
                 self._cancel_timer()
+                self.cannot_start = False
                 self.state, self._ready_time = State.IDLE, time.monotonic()
                 self._changed(self)
             case ("failed", why):

@@ -15,13 +15,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from .._signals import FORCE_SIGNAL
 from .channel import Decoder, frame
+from .tracker import Tracker
 
 _PROGRAM = """\
 import sys
-sys.path[:] = sys.argv[3:]
+sys.path[:] = sys.argv[4:]
 from carillon._child import main
-main(int(sys.argv[1]), int(sys.argv[2]))
+main(*map(int, sys.argv[1:4]))
 """
 _MAX_STACK_BYTES = 32 << 10
 
@@ -36,7 +38,7 @@ class TaskProcess:
         self.has_unread_input = False
         """Whether the process is known to have ended without reading its last message."""
         self.stack = ""
-        """Where the process crashed or was interrupted. It is set by close."""
+        """Where the process crashed or was interrupted. It is set by force or close."""
         self._handle = handle
         self._loop = asyncio.get_running_loop()
         self._decoder = Decoder()
@@ -49,12 +51,15 @@ class TaskProcess:
                 return ours.enter_context(near), theirs.enter_context(far).fileno()
 
             (self._work, work), (self._control, control), (_, lifeline) = connect(), connect(), connect()
-            command = [sys.executable, *interpreter_flags, "-c", _PROGRAM, str(work), str(control), *sys.path]
-            self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=[work, control, lifeline], start_new_session=True)
+            registrations, tracker = connect()
+            command = [sys.executable, *interpreter_flags, "-c", _PROGRAM, str(work), str(control), str(tracker), *sys.path]
+            descriptors = [work, control, tracker, lifeline]
+            self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=descriptors, start_new_session=True)
             self._sockets = ours.pop_all()
             self.pid = self._process.pid
             _kill_on_hangup(lifeline, self.pid)
         self._loop.add_reader(self._work, self._read)
+        self._tracker = Tracker(registrations)
 
     def send(self, *message: Any) -> None:
         self._unsent += frame([message])
@@ -64,6 +69,11 @@ class TaskProcess:
         """Sends a message that the process reads even while its task is running."""
         with contextlib.suppress(OSError):
             self._control.send(frame([message]))
+
+    def force(self) -> None:
+        """Makes the process raise Interrupted in its task."""
+        self._read_stack()
+        self._process.send_signal(FORCE_SIGNAL)
 
     def end_input(self) -> None:
         """Lets the process exit normally."""
@@ -85,15 +95,24 @@ class TaskProcess:
         self.kill()
         while self._read():
             pass
-        with contextlib.suppress(OSError):
-            self.stack = self._control.recv(_MAX_STACK_BYTES).decode(errors="replace").strip()
+        self._read_stack()
+        self._tracker.close()
         self._loop.remove_reader(self._work)
         self._loop.remove_writer(self._work)
         self._sockets.close()
-        if (status := self._process.returncode) >= 0:
-            return f"exited with status {status}"
-        name = next((known.name for known in signal.Signals if known == -status), f"signal {-status}")
+        if not (name := self.fatal_signal()):
+            return f"exited with status {self._process.returncode}"
         return f"was killed by {name}" + (", possibly for lack of memory" if name == "SIGKILL" else "")
+
+    def fatal_signal(self) -> str:
+        """Is called after the exit. It returns the name of the signal that has ended the process, if any."""
+        number = -self._process.returncode
+        return next((known.name for known in signal.Signals if known == number), f"signal {number}") if number > 0 else ""
+
+    def _read_stack(self) -> None:
+        """Keeps the first one, because that after FORCE_SIGNAL shows only the main thread."""
+        with contextlib.suppress(OSError):
+            self.stack = self.stack or self._control.recv(_MAX_STACK_BYTES).decode(errors="replace").strip()
 
     def _write(self) -> None:
         try:

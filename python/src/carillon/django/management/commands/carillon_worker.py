@@ -8,6 +8,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 
 from ...._command import UsageError, add_worker_flags, run_worker
+from ...._logs import enable_own_loggers
+from ...._reload import supervise
 from ..._backend import backend_named
 from ..._backlog import watching
 from ..._config import config_of
@@ -22,6 +24,9 @@ class Command(BaseCommand):
         add_worker_flags(parser, default_queues="all of the backend's queues")
 
     def handle(self, *args: str, **options: Any) -> None:
+        if options.get("reload"):
+            supervise()
+        enable_own_loggers()
         alias = options["backend"]
         try:
             app = load(alias)

@@ -645,6 +645,8 @@ type Execution struct {
 	Incarnation uint64 `protobuf:"varint,22,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// The maximum number of attempts under the retry policy, counted from the most recent requeue.
 	MaxAttempts uint32 `protobuf:"varint,23,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
+	// Whether the execution is never delivered again once it may have started; see JobSpec.at_most_once.
+	AtMostOnce bool `protobuf:"varint,75,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
 	// The progress data most recently reported by a worker, at most 16 KiB.
 	Progress []byte `protobuf:"bytes,24,opt,name=progress,proto3" json:"progress,omitempty"`
 	// The id of the trigger or backfill that created the execution. Empty for a scheduled execution.
@@ -908,6 +910,13 @@ func (x *Execution) GetMaxAttempts() uint32 {
 		return x.MaxAttempts
 	}
 	return 0
+}
+
+func (x *Execution) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
 }
 
 func (x *Execution) GetProgress() []byte {
@@ -1865,7 +1874,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xca\x10\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xec\x10\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1894,7 +1903,9 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\vjob_version\x18\x15 \x01(\x04R\n" +
 	"jobVersion\x12 \n" +
 	"\vincarnation\x18\x16 \x01(\x04R\vincarnation\x12!\n" +
-	"\fmax_attempts\x18\x17 \x01(\rR\vmaxAttempts\x12\x1a\n" +
+	"\fmax_attempts\x18\x17 \x01(\rR\vmaxAttempts\x12 \n" +
+	"\fat_most_once\x18K \x01(\bR\n" +
+	"atMostOnce\x12\x1a\n" +
 	"\bprogress\x18\x18 \x01(\fR\bprogress\x12$\n" +
 	"\rdiscriminator\x18\x19 \x01(\tR\rdiscriminator\x12#\n" +
 	"\rnominal_local\x18\x1a \x01(\tR\fnominalLocal\x128\n" +

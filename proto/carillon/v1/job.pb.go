@@ -1189,8 +1189,12 @@ type JobSpec struct {
 	// Lets a handler with durable steps clean up when its execution is cancelled, for at most this long: 1 s to 30 days. A suspended
 	// execution resumes, its handler receives the cancellation and may run further steps, and it ends as cancelled. Default: no cleanup.
 	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Once a worker may have started an execution, never deliver it again unless it is requeued. An attempt that does not succeed makes it
+	// a dead letter, whether it fails, times out, loses its lease, is released at a shutdown, snoozes or is suspended. This overrides the
+	// retry policies of the job and its queue. In a workflow, it applies to every step.
+	AtMostOnce    bool `protobuf:"varint,75,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
@@ -1461,6 +1465,13 @@ func (x *JobSpec) GetCleanupTimeout() *durationpb.Duration {
 	return nil
 }
 
+func (x *JobSpec) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
 // Step is one step of a workflow. Workers receive it as an ordinary lease with the header "carillon-step". At most one of
 // payload, payload_from and for_each may be set; by default, the step gets the job's payload.
 type Step struct {
@@ -1500,8 +1511,10 @@ type Step struct {
 	Lease *durationpb.Duration `protobuf:"bytes,15,opt,name=lease,proto3" json:"lease,omitempty"`
 	// The time limit for one attempt. Default: the job's.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,16,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Never start the step, or any of its items, twice; see JobSpec.at_most_once. If the job sets that, it applies to this step too.
+	AtMostOnce    bool `protobuf:"varint,17,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Step) Reset() {
@@ -1646,6 +1659,13 @@ func (x *Step) GetAttemptTimeout() *durationpb.Duration {
 	return nil
 }
 
+func (x *Step) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
 // Job is a stored job. Its first fields have the same names and numbers as those of JobSpec, with defaults filled in.
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1772,8 +1792,10 @@ type Job struct {
 	RunTimeout *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	// How long a cancelled handler may clean up; see JobSpec. Unset if it does not.
 	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether an execution that may have started is never delivered again; see JobSpec.
+	AtMostOnce    bool `protobuf:"varint,75,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -2177,6 +2199,13 @@ func (x *Job) GetCleanupTimeout() *durationpb.Duration {
 	return nil
 }
 
+func (x *Job) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
 // LastRun is the most recent scheduled occurrence that became an execution. Triggers and backfills do not count.
 type LastRun struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2429,8 +2458,10 @@ type JobPatch struct {
 	RunTimeout *durationpb.Duration `protobuf:"bytes,73,opt,name=run_timeout,json=runTimeout,proto3" json:"run_timeout,omitempty"`
 	// The new cleanup timeout. To remove it, name it in update_mask and leave it unset.
 	CleanupTimeout *durationpb.Duration `protobuf:"bytes,74,opt,name=cleanup_timeout,json=cleanupTimeout,proto3" json:"cleanup_timeout,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether executions start at most once. Like the retry policy, it does not change for those that a worker has claimed.
+	AtMostOnce    *bool `protobuf:"varint,75,opt,name=at_most_once,json=atMostOnce,proto3,oneof" json:"at_most_once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobPatch) Reset() {
@@ -2650,6 +2681,13 @@ func (x *JobPatch) GetCleanupTimeout() *durationpb.Duration {
 		return x.CleanupTimeout
 	}
 	return nil
+}
+
+func (x *JobPatch) GetAtMostOnce() bool {
+	if x != nil && x.AtMostOnce != nil {
+		return *x.AtMostOnce
+	}
+	return false
 }
 
 // JobReceipt is the result of creating a job. Every retry gets the same receipt, even if the job has changed since.
@@ -2873,7 +2911,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"maxElapsed\x129\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
 	"\x13_jitter_thousandthsB\x15\n" +
-	"\x13_strict_max_elapsed\"\xae\x0e\n" +
+	"\x13_strict_max_elapsed\"\xd8\x0e\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2912,7 +2950,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
 	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
 	"runTimeout\x12J\n" +
-	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x1a9\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x12(\n" +
+	"\fat_most_once\x18K \x01(\bB\x06ڙ*\x02\b\x05R\n" +
+	"atMostOnce\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2921,7 +2961,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_priorityB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\xdf\x05\n" +
+	"\r_payload_json\"\x89\x06\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05after\x18\x02 \x03(\tR\x05after\x12.\n" +
@@ -2939,7 +2979,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aheaders\x18\r \x03(\v2\x1e.carillon.v1.Step.HeadersEntryR\aheaders\x12.\n" +
 	"\x05retry\x18\x0e \x01(\v2\x18.carillon.v1.RetryPolicyR\x05retry\x12/\n" +
 	"\x05lease\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12B\n" +
-	"\x0fattempt_timeout\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x1a:\n" +
+	"\x0fattempt_timeout\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12(\n" +
+	"\fat_most_once\x18\x11 \x01(\bB\x06ڙ*\x02\b\x05R\n" +
+	"atMostOnce\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
@@ -2947,7 +2989,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\x9b\x14\n" +
+	"\r_payload_json\"\xbd\x14\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -3011,7 +3053,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x12:\n" +
 	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"runTimeout\x12B\n" +
-	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationR\x0ecleanupTimeout\x1a9\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationR\x0ecleanupTimeout\x12 \n" +
+	"\fat_most_once\x18K \x01(\bR\n" +
+	"atMostOnce\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -3038,7 +3082,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\rremoved_state\x18\v \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\fremovedState\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\xdd\r\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\x9d\x0e\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -3070,7 +3114,9 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
 	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
 	"runTimeout\x12J\n" +
-	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x1a9\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x12-\n" +
+	"\fat_most_once\x18K \x01(\bB\x06ڙ*\x02\b\x05H\x0fR\n" +
+	"atMostOnce\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -3093,7 +3139,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\r_pause_reasonB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x11\n" +
-	"\x0f_strict_overlap\"\xf6\x02\n" +
+	"\x0f_strict_overlapB\x0f\n" +
+	"\r_at_most_once\"\xf6\x02\n" +
 	"\n" +
 	"JobReceipt\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +

@@ -35,7 +35,7 @@ const (
 	// Like DEAD_LETTERS, but executions end in the state SKIPPED.
 	ReleaseMode_RELEASE_MODE_SKIP ReleaseMode = 2
 	// The work runs as it would after an outage, so catch-up policies and start deadlines apply. Leased executions
-	// become ready again without using up an attempt.
+	// become ready again without using up an attempt. At-most-once jobs, and workflows with such a step, are treated as by DEAD_LETTERS.
 	ReleaseMode_RELEASE_MODE_RUN ReleaseMode = 3
 )
 

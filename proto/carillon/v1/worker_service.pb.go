@@ -357,7 +357,11 @@ type Lease struct {
 	// earlier attempt did, so its log lines need not be sent.
 	ReceivedOrder *uint32 `protobuf:"varint,27,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
 	// Whether the execution is an occurrence of a cron or interval schedule, and so shares its job_id with others.
-	Recurring     bool `protobuf:"varint,45,opt,name=recurring,proto3" json:"recurring,omitempty"`
+	Recurring bool `protobuf:"varint,45,opt,name=recurring,proto3" json:"recurring,omitempty"`
+	// Whether the execution becomes a dead letter unless this attempt succeeds or is reported as unstarted; see JobSpec.at_most_once.
+	AtMostOnce bool `protobuf:"varint,60,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	// Whether losing this lease would make the execution a dead letter. A worker that prefetches should start or release it at once.
+	LastChance    bool `protobuf:"varint,61,opt,name=last_chance,json=lastChance,proto3" json:"last_chance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +595,20 @@ func (x *Lease) GetReceivedOrder() uint32 {
 func (x *Lease) GetRecurring() bool {
 	if x != nil {
 		return x.Recurring
+	}
+	return false
+}
+
+func (x *Lease) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
+func (x *Lease) GetLastChance() bool {
+	if x != nil {
+		return x.LastChance
 	}
 	return false
 }
@@ -1094,6 +1112,8 @@ type Failed struct {
 	NonRetryable bool `protobuf:"varint,2,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`
 	// The delay before the next attempt, at most 7 days. Default: the retry policy's backoff.
 	RetryAfter *durationpb.Duration `protobuf:"bytes,3,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// With wait_for_upgrade: the handler was never called. Without this, an at-most-once execution does not wait.
+	Unstarted bool `protobuf:"varint,20,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	// Declares that this worker is too old for the job, for example because it lacks the handler. The execution is then offered
 	// again every 1 to 30 s without using an attempt, until this long after the first such report. After that, the report is an
 	// ordinary failure. At most 7 days. Ignored below level 4.
@@ -1155,6 +1175,13 @@ func (x *Failed) GetRetryAfter() *durationpb.Duration {
 		return x.RetryAfter
 	}
 	return nil
+}
+
+func (x *Failed) GetUnstarted() bool {
+	if x != nil {
+		return x.Unstarted
+	}
+	return false
 }
 
 func (x *Failed) GetWaitForUpgrade() *durationpb.Duration {
@@ -1258,7 +1285,9 @@ func (x *Snoozed) GetReceivedOrder() uint32 {
 
 // Released returns the execution to its queue, where it is ready again immediately. The attempt is not counted.
 type Released struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The handler was never called. Without this, an at-most-once execution becomes a dead letter instead.
+	Unstarted     bool `protobuf:"varint,1,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1291,6 +1320,13 @@ func (x *Released) ProtoReflect() protoreflect.Message {
 // Deprecated: Use Released.ProtoReflect.Descriptor instead.
 func (*Released) Descriptor() ([]byte, []int) {
 	return file_carillon_v1_worker_service_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Released) GetUnstarted() bool {
+	if x != nil {
+		return x.Unstarted
+	}
+	return false
 }
 
 // CompleteRequest carries up to 10,000 items or 32 MiB.
@@ -1866,7 +1902,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
 	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
-	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\xd2\t\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\x95\n" +
+	"\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -1901,7 +1938,11 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x05level\x18\x19 \x01(\rR\x05level\x12-\n" +
 	"\x12uncounted_attempts\x18\x1a \x01(\rR\x11uncountedAttempts\x12*\n" +
 	"\x0ereceived_order\x18\x1b \x01(\rH\x02R\rreceivedOrder\x88\x01\x01\x12\x1c\n" +
-	"\trecurring\x18- \x01(\bR\trecurring\x1a:\n" +
+	"\trecurring\x18- \x01(\bR\trecurring\x12 \n" +
+	"\fat_most_once\x18< \x01(\bR\n" +
+	"atMostOnce\x12\x1f\n" +
+	"\vlast_chance\x18= \x01(\bR\n" +
+	"lastChance\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -1949,12 +1990,13 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
 	"resultJson\x88\x01\x01B\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xf9\x01\n" +
+	"\f_result_json\"\xa1\x02\n" +
 	"\x06Failed\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
 	"\vretry_after\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\x12M\n" +
+	"retryAfter\x12&\n" +
+	"\tunstarted\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\tunstarted\x12M\n" +
 	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\x12)\n" +
 	"\vfailed_step\x18\x05 \x01(\tB\bڙ*\x04\b\x05\x10\x01R\n" +
 	"failedStep\"\xfc\x01\n" +
@@ -1965,9 +2007,9 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
 	"awaits_all\x18\x04 \x01(\bB\x06ڙ*\x02\b\x04R\tawaitsAll\x124\n" +
 	"\x0ereceived_order\x18\x05 \x01(\rB\bڙ*\x04\b\x05\x10\x01H\x00R\rreceivedOrder\x88\x01\x01B\x11\n" +
-	"\x0f_received_order\"\n" +
-	"\n" +
-	"\bReleased\"Z\n" +
+	"\x0f_received_order\"2\n" +
+	"\bReleased\x12&\n" +
+	"\tunstarted\x18\x01 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\tunstarted\"Z\n" +
 	"\x0fCompleteRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12/\n" +
 	"\x05items\x18\x02 \x03(\v2\x19.carillon.v1.CompleteItemR\x05items\"\xdf\x02\n" +

@@ -1865,7 +1865,8 @@ type UpdateJob struct {
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	// schedule, catch_up, catch_up_window, catch_up_per_minute, overlap, pause_after_failures, labels, queue, priority, fairness_key, payload (with content_type and
 	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause. Level 2 adds
-	// attempt_timeout and strict_overlap, level 3 adds steps, level 4 adds run_timeout, and level 5 adds cleanup_timeout.
+	// attempt_timeout and strict_overlap, level 3 adds steps, level 4 adds run_timeout, and level 5 adds cleanup_timeout and
+	// at_most_once.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CatchUp            CatchUp     `protobuf:"varint,8,opt,name=catch_up,json=catchUp,proto3,enum=carillon.storage.v1.CatchUp" json:"catch_up,omitempty"`
@@ -2756,6 +2757,8 @@ type Completion struct {
 	// Level 4; ignored below it. For SNOOZED, the journal entries to wait for instead of a time; see carillon.v1.Snoozed.
 	Awaits    []string `protobuf:"bytes,13,rep,name=awaits,proto3" json:"awaits,omitempty"`
 	AwaitsAll bool     `protobuf:"varint,14,opt,name=awaits_all,json=awaitsAll,proto3" json:"awaits_all,omitempty"`
+	// Level 5. No handler was called under this lease, so an at-most-once execution may be delivered again. It is not part of the digest.
+	Unstarted bool `protobuf:"varint,25,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	// Level 5; ignored below it. These set the fields of the same names in the Execution. They are not part of the digest, because a node
 	// of an earlier release drops them.
 	ReceivedOrder *uint32 `protobuf:"varint,15,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
@@ -2888,6 +2891,13 @@ func (x *Completion) GetAwaits() []string {
 func (x *Completion) GetAwaitsAll() bool {
 	if x != nil {
 		return x.AwaitsAll
+	}
+	return false
+}
+
+func (x *Completion) GetUnstarted() bool {
+	if x != nil {
+		return x.Unstarted
 	}
 	return false
 }
@@ -4299,7 +4309,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x17worker_enforces_timeout\x18\n" +
 	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xbc\x04\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xda\x04\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -4317,7 +4327,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x13wait_for_upgrade_ms\x18\f \x01(\x03R\x10waitForUpgradeMs\x12\x16\n" +
 	"\x06awaits\x18\r \x03(\tR\x06awaits\x12\x1d\n" +
 	"\n" +
-	"awaits_all\x18\x0e \x01(\bR\tawaitsAll\x12*\n" +
+	"awaits_all\x18\x0e \x01(\bR\tawaitsAll\x12\x1c\n" +
+	"\tunstarted\x18\x19 \x01(\bR\tunstarted\x12*\n" +
 	"\x0ereceived_order\x18\x0f \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
 	"\vfailed_step\x18\x10 \x01(\tR\n" +
 	"failedStepB\x11\n" +

@@ -867,6 +867,7 @@ func (m *Completion) CloneVT() *Completion {
 	r.HasRetryAfter = m.HasRetryAfter
 	r.WaitForUpgradeMs = m.WaitForUpgradeMs
 	r.AwaitsAll = m.AwaitsAll
+	r.Unstarted = m.Unstarted
 	r.FailedStep = m.FailedStep
 	if rhs := m.Result; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
@@ -3837,6 +3838,18 @@ func (m *Completion) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Unstarted {
+		i--
+		if m.Unstarted {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xc8
+	}
 	if len(m.FailedStep) > 0 {
 		i -= len(m.FailedStep)
 		copy(dAtA[i:], m.FailedStep)
@@ -6067,6 +6080,9 @@ func (m *Completion) SizeVT() (n int) {
 	l = len(m.FailedStep)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Unstarted {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -13764,6 +13780,26 @@ func (m *Completion) UnmarshalVT(dAtA []byte) error {
 			}
 			m.FailedStep = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 25:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Unstarted", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Unstarted = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -23978,6 +24014,26 @@ func (m *Completion) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.FailedStep = stringValue
 			iNdEx = postIndex
+		case 25:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Unstarted", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Unstarted = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -1533,8 +1533,10 @@ type Template struct {
 	RunTimeoutMs int64 `protobuf:"varint,17,opt,name=run_timeout_ms,json=runTimeoutMs,proto3" json:"run_timeout_ms,omitempty"`
 	// Level 5. How long a cancelled handler may clean up. 0 means that it does not.
 	CleanupTimeoutMs int64 `protobuf:"varint,18,opt,name=cleanup_timeout_ms,json=cleanupTimeoutMs,proto3" json:"cleanup_timeout_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 5. An execution that may have started is not delivered again unless it is requeued.
+	AtMostOnce    bool `protobuf:"varint,19,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Template) Reset() {
@@ -1693,6 +1695,13 @@ func (x *Template) GetCleanupTimeoutMs() int64 {
 	return 0
 }
 
+func (x *Template) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
+}
+
 // Sequence makes a job wait for the earlier ones with the same tenant, {tag}, queue and key.
 type Sequence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1766,8 +1775,10 @@ type Step struct {
 	Retry            *RetryPolicy           `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
 	LeaseMs          int64                  `protobuf:"varint,15,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	AttemptTimeoutMs int64                  `protobuf:"varint,16,opt,name=attempt_timeout_ms,json=attemptTimeoutMs,proto3" json:"attempt_timeout_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Level 5.
+	AtMostOnce    bool `protobuf:"varint,17,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Step) Reset() {
@@ -1910,6 +1921,13 @@ func (x *Step) GetAttemptTimeoutMs() int64 {
 		return x.AttemptTimeoutMs
 	}
 	return 0
+}
+
+func (x *Step) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
 }
 
 // Job is a job's row. A recurring or paused job keeps its template here. A one-shot job's template is in its
@@ -7390,7 +7408,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
 	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xc6\x05\n" +
+	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xe8\x05\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -7411,10 +7429,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bsequence\x18\x0f \x01(\v2\x1d.carillon.storage.v1.SequenceR\bsequence\x12/\n" +
 	"\x05steps\x18\x10 \x03(\v2\x19.carillon.storage.v1.StepR\x05steps\x12$\n" +
 	"\x0erun_timeout_ms\x18\x11 \x01(\x03R\frunTimeoutMs\x12,\n" +
-	"\x12cleanup_timeout_ms\x18\x12 \x01(\x03R\x10cleanupTimeoutMs\"L\n" +
+	"\x12cleanup_timeout_ms\x18\x12 \x01(\x03R\x10cleanupTimeoutMs\x12 \n" +
+	"\fat_most_once\x18\x13 \x01(\bR\n" +
+	"atMostOnce\"L\n" +
 	"\bSequence\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x13continue_on_failure\x18\x02 \x01(\bR\x11continueOnFailure\"\xb5\x04\n" +
+	"\x13continue_on_failure\x18\x02 \x01(\bR\x11continueOnFailure\"\xd7\x04\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05after\x18\x02 \x03(\tR\x05after\x126\n" +
@@ -7433,7 +7453,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aheaders\x18\r \x03(\v2\x1d.carillon.storage.v1.KeyValueR\aheaders\x126\n" +
 	"\x05retry\x18\x0e \x01(\v2 .carillon.storage.v1.RetryPolicyR\x05retry\x12\x19\n" +
 	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
-	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\"\xe2\x10\n" +
+	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\x12 \n" +
+	"\fat_most_once\x18\x11 \x01(\bR\n" +
+	"atMostOnce\"\xe2\x10\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +

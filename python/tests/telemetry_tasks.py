@@ -72,6 +72,12 @@ def hang() -> None:
 
 
 @app.task
+def read_pipe() -> None:
+    with open("pipe") as pipe:
+        pipe.read()
+
+
+@app.task
 def crash() -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     ctypes.string_at(0)

@@ -36,12 +36,12 @@ def log(tmp_path):
 
 @pytest.fixture
 def start(python, tmp_path, queue, cleanup):
-    def start(program, *flags):
+    def start(program, *flags, settings=""):
         command, declaration = PROGRAMS[program]
         (tmp_path / "shop").mkdir()
         (tmp_path / "shop/tasks.py").write_text(TASKS.format(declaration=declaration))
         (tmp_path / "shop/version.py").write_text("VERSION = 1")
-        (tmp_path / "settings.py").write_text(SETTINGS)
+        (tmp_path / "settings.py").write_text(SETTINGS + settings)
         return python(*command, "--queue", queue, "--reload", *flags, stderr=cleanup.enter_context((tmp_path / "log").open("w")))
 
     return start
@@ -77,6 +77,14 @@ def test_the_worker_stops_gracefully_with_its_supervisor(app, start, log, tmp_pa
     assert job.result(HANG) == 1
     eventually(lambda: has_exited(worker))
     assert supervisor.wait(HANG) == (0 if number == signal.SIGTERM else -number)
+
+
+def test_django_waits_for_a_change_if_its_checks_fail_at_first(app, start, log, tmp_path):
+    (tmp_path / "urls.py").write_text("urlpatterns = [")
+    start("django", settings="ROOT_URLCONF = 'urls'")
+    eventually(lambda: "it starts again when a source file changes" in log())
+    (tmp_path / "urls.py").write_text("urlpatterns = []")
+    assert app.job("shop.tasks.version").enqueue().result(HANG) == 1
 
 
 def test_invalid_flags_end_the_command(start, log):

@@ -3,7 +3,9 @@
 import asyncio
 import gzip
 import json
+import os
 import sqlite3
+import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -143,6 +145,18 @@ def test_sentry_learns_of_a_process_that_has_crashed(app, start_worker, collecto
     assert (kind, frame["filename"], event["tags"]["carillon.attempt"]) == ("SIGSEGV", "telemetry_tasks.py", "2")
 
 
+def test_sentry_does_not_wait_for_a_thread_that_is_stuck(app, start_worker, collector, tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    worker = start_worker(SENTRY.format(address=collector.address, integrations=[]), "--stuck-after=0.1")
+    job = app.job("read_pipe", attempt_timeout=1, retry=ONE_ATTEMPT).enqueue()
+    eventually(lambda: collector.events and job.state() == "dead")
+    (tmp_path / "pipe").write_text("")
+    finish(worker, [job])
+    (event,) = collector.events
+    kind, frame = exception_of(event)
+    assert (kind, frame["filename"]) == ("TimeoutError", "telemetry_tasks.py")
+
+
 DJANGO_TASKS = """
 from django.tasks import task
 import telemetry_tasks
@@ -221,6 +235,19 @@ def test_a_trace_continues_in_the_task(app, start_worker, collector, tracer, mod
         assert ids == [context.trace_id, context.span_id], name
     assert spans["child"].parent_span_id in {span.span_id for span in collector.spans if span.name == "parent"}
     assert not spans["untraced"].parent_span_id
+
+
+@pytest.mark.parametrize(("condition", "warnings"), [("__name__ == '__main__'", 1), ("True", 0)])
+def test_a_worker_warns_if_its_processes_would_lose_spans(app, python, tmp_path, collector, condition, warnings):
+    setup = OPENTELEMETRY.format(address=collector.address)
+    run = "carillon.Worker(app, processes=1, max_tasks_per_process=1).run()"
+    (tmp_path / "main.py").write_text(
+        f"import carillon\nfrom telemetry_tasks import app\napp.task(name='own')(lambda: None)\nif {condition}: exec({setup!r})\n"
+        f"if __name__ == '__main__': {run}"
+    )
+    worker = python("main.py", stderr=subprocess.PIPE)
+    finish(worker, app.enqueue_many([app.job("own")] * 2))
+    assert worker.stderr.read().count("the spans of tasks are lost") == warnings
 
 
 def test_the_outbox_stores_the_trace(app, tracer, cleanup):

@@ -134,7 +134,7 @@ class Attempt:
         context.run(active.set, self)
         context.run(_waiting.observer.set, self._waiting_for_result)
         context.run(_tracing.continue_trace, self.execution.headers)
-        context.run(_sentry.begin_attempt, self._sentry_tags)
+        context.run(_sentry.begin_attempt, self.sentry_tags)
         _django_connections.check_shared_thread_at_next_use()  # A plain task can reach it too, through asyncio.run.
         if self._task and inspect.iscoroutinefunction(self._task.function):
             self._coroutine = Abandonable(self._run_async())
@@ -193,6 +193,13 @@ class Attempt:
             frame = sys._current_frames().get(self._thread or 0)
             frames = list(traceback.walk_stack(frame))[::-1] if frame else []
         return "Stack (most recent call last):\n" + "".join(traceback.StackSummary.extract(frames[-50:]).format()) if frames else ""
+
+    def final_timeout(self) -> Message | None:
+        """Returns the API's Failed for a task that is still running after the timeout of its last attempt."""
+        if self.execution.reason != "timeout" or self.execution.attempts_left():
+            return None
+        place = _sources.location(_sources.frames_in(self.stack()), self.host.packages)
+        return {"error": "the attempt timed out, and its task cannot be stopped", **_sources.origin(_sources.TIMEOUT_TYPE, place)}
 
     def imposed_ending(self, raised: BaseException | None = None) -> BaseException | None:
         """Returns the exception with which a durable call has ended the attempt, whatever the task has returned or raised since."""
@@ -378,7 +385,7 @@ class Attempt:
         frames = [*_sources.frames_of(error), *(_sources.definition_of(self._task.function) if self._task else ())]
         return _sources.origin(_sources.type_name(error), _sources.location(frames, self.host.packages))
 
-    def _sentry_tags(self) -> dict[str, str]:
+    def sentry_tags(self) -> dict[str, str]:
         execution = self.execution
         return _sentry.tags_of(self._kind, execution.queue, execution.job_id, execution.id, execution.attempt)
 

@@ -72,6 +72,8 @@ class _Child:
         faulthandler.register(FORCE_SIGNAL, self._control.fileno(), all_threads=False, chain=True)  # It works without the GIL.
         signal.siginterrupt(FORCE_SIGNAL, True)  # faulthandler would let a blocking call continue.
         log_levels.apply()
+        if not _tracing.has_provider():
+            self._send(("untraced",))
         if not logging.root.handlers:  # Importing the app has not configured logging.
             logging.root.addHandler(_logs.Forward(self._send))
         host = Host(worker, app, asyncio.new_event_loop(), options, self._send, self._finish, self._hold_report)

@@ -123,18 +123,25 @@ class Reports:
         self._held: dict[int, Report | bytes] = {}
 
     def hold(self, number: int, report: Report | bytes) -> None:
-        self._held[number] = report
+        self._held.setdefault(number, report)
 
     def discard(self, number: int) -> None:
         self._held.pop(number, None)
 
     def send(self, number: int, failed: Message, tags: dict[str, str], is_confirmed: bool) -> None:
         """Reports a dead letter. Without an exception, as when its process has crashed, the event describes the API's Failed."""
-        report = self._held.pop(number, None) or Report(_event_without_exception(failed, tags))
-        if isinstance(report, bytes):
-            report = Report.unpack(report)
-        if report.event and (is_confirmed or not report.may_retry):
-            report.send()
+        held = self._held.pop(number, None)
+        if not _sdk():
+            return
+        with logging_errors():
+            report = Report.unpack(held) if isinstance(held, bytes) else held or Report(_event_without_exception(failed, tags))
+            if report.event and (is_confirmed or not report.may_retry):
+                report.send()
+
+    def send_now(self, number: int, failed: Message, tags: dict[str, str]) -> None:
+        """Reports a dead letter whose task is still running, and ignores what that reports if it ever returns."""
+        self.send(number, failed, tags, is_confirmed=True)
+        self.hold(number, Report({}))
 
 
 def _event_without_exception(failed: Message, tags: dict[str, str]) -> Message:

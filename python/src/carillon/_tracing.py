@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import sys
 from collections.abc import Mapping
@@ -52,8 +51,13 @@ def continue_trace(headers: Mapping[str, str]) -> None:
         context.attach(propagator.extract(headers, context.get_current()))
 
 
+def has_provider() -> bool:
+    """Reports whether this process records spans. Of the tracer providers, only that of OpenTelemetry's SDK can be flushed."""
+    trace = sys.modules.get("opentelemetry.trace")
+    return trace is not None and hasattr(trace.get_tracer_provider(), "force_flush")
+
+
 def flush() -> None:
     """Exports the finished spans of a process that is about to be killed."""
-    if trace := sys.modules.get("opentelemetry.trace"):
-        with contextlib.suppress(Exception):  # Only the SDK's provider has this method.
-            trace.get_tracer_provider().force_flush(1000)
+    if has_provider():
+        sys.modules["opentelemetry.trace"].get_tracer_provider().force_flush(1000)

@@ -19,7 +19,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
-from . import _health, _loading, _logs, _resources, _sentry, _signals, _threads
+from . import _health, _loading, _logs, _resources, _sentry, _signals, _threads, _tracing
 from ._attempt import Attempt, AttemptOptions, Host, packages_of
 from ._leases.channel import Config, LeaseProcess, PoolConfig
 from ._wire import Duration, Message, duration, seconds
@@ -163,7 +163,7 @@ class _Run:
         self._threads = _threads.Threads()
         self._own_executor: _threads.Executor | None = None  # That of the loop that Worker.run has created.
         self._is_in_run_async = False
-        self._has_run = False
+        self._has_run = self._has_warned_of_traces = False
         self._status: _health.Status | None = None  # Set while the lease process runs.
         self._reports = _sentry.Reports()
 
@@ -254,6 +254,8 @@ class _Run:
                 if attempt := self._attempts.get(number):
                     attempt.is_stuck = True
                     text += "\n" + attempt.stack()
+                    if failed := attempt.final_timeout():
+                        self._reports.send_now(number, failed, attempt.sentry_tags())
                 log.warning("%s", text.strip())
             case ("started", total):
                 self._worker.attempts_started = total
@@ -272,6 +274,9 @@ class _Run:
                 self._reports.discard(number)
             case ("sentry", data):
                 _sentry.Report.unpack(data).send()
+            case ("untraced",) if _tracing.has_provider() and not self._has_warned_of_traces:
+                self._has_warned_of_traces = True
+                log.warning("the spans of tasks are lost, because OpenTelemetry is not set up in a module that task processes import")
 
     def _finish(self, number: int, outcome: Message) -> None:
         del self._attempts[number]

@@ -16,7 +16,7 @@ The processes exchange tuples, in which a number identifies an attempt:
     from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("pong",), ("stop",)
     to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease), ("interrupt", reason), ("suspend",)
     from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory)
-    and on to the worker: ("record", fields, was handled, Sentry has seen it), ("report", number, bytes), ("sentry", bytes)
+    and on to the worker: ("record", fields, was handled, Sentry has seen it), ("report", number, bytes), ("sentry", bytes), ("untraced",)
 
 Within the lease process, a runner also reports ("timeout", number) and ("fatal", error).
 """

@@ -23,9 +23,12 @@ class Command(BaseCommand):
         parser.add_argument("--backend", default="default", help="the alias in TASKS (default: default)")
         add_worker_flags(parser, default_queues="all of the backend's queues")
 
-    def handle(self, *args: str, **options: Any) -> None:
-        if options.get("reload"):
+    def execute(self, *args: str, **options: Any) -> Any:
+        if options.get("reload"):  # The system checks come later, because they import code that may be broken.
             supervise()
+        return super().execute(*args, **options)
+
+    def handle(self, *args: str, **options: Any) -> None:
         enable_own_loggers()
         alias = options["backend"]
         try:

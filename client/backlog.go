@@ -21,6 +21,22 @@ func (c *Client) RetryExecution(
 	return res.GetExecution(), err
 }
 
+// RetryExecutions makes the matching executions that are backing off or snoozed ready
+// now. With DryRun, it only counts them. It waits for the task like [Client.RequeueDeadLetters].
+//
+//	task, err := c.RetryExecutions(ctx, &carillonv1.RetryExecutionsRequest{
+//		Where: &carillonv1.ExecutionFilter{Task: "send_mail", Failing: true},
+//	})
+func (c *Client) RetryExecutions(
+	ctx context.Context, req *carillonv1.RetryExecutionsRequest, opts ...TaskOption,
+) (*carillonv1.Task, error) {
+	req.RequestId = keyOr(req.GetRequestId())
+	return c.finish(ctx, reportingProgress(opts, func(ctx context.Context) (*carillonv1.Task, error) {
+		res, err := unary(ctx, c, task, c.backlog.RetryExecutions, req)
+		return res.GetTask(), err
+	}))
+}
+
 // CancelExecutions cancels the unfinished executions that match a filter, and asks the
 // workers of running ones to stop. Executions that are created after the task has
 // started are not affected. With DryRun, it only counts them.
@@ -62,6 +78,9 @@ func (c *Client) DeleteJobs(
 //			Id: res.Groups[0].Id, Filter: &carillonv1.DeadLetterFilter{DeadBefore: res.DeadBefore},
 //		},
 //	})
+//
+// With Where, it also counts the executions that are still being retried, and groups by
+// task, error type and location. Every call that takes an ExecutionFilter accepts a group's id.
 func (c *Client) GroupDeadLetters(
 	ctx context.Context, req *carillonv1.GroupDeadLettersRequest,
 ) (*carillonv1.GroupDeadLettersResponse, error) {

@@ -159,6 +159,7 @@ func newMachine(tx *txn.Tx) *Machine {
 	m.bulk = &bulk.Runner{
 		Tx: tx, Settings: m.settings, Meter: m.meter, Status: m.status, Events: m.events, Tasks: m.tasks, Executions: m.executions,
 		Backfills: m.backfills, Releaser: releaser, Mover: mover, Remover: m.remover, DeadLetters: m.deadLetters, Runs: m.runs,
+		Starter: m.starter,
 	}
 	m.sweeper = &admin.Sweeper{
 		Tx: tx, Expiry: m.expiry, Permits: m.permits, Payloads: payloads, Status: m.status, Events: m.events,

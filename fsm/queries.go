@@ -244,7 +244,7 @@ func ListExecutionsByLabel(
 
 // MatchesExecution reports whether ListExecutionsByLabel would list an execution.
 func MatchesExecution(r Reader, filter ExecutionFilter, labels []LabelFilter, e *storagev1.Execution) bool {
-	return query.MatchesExecution(&filter, e) && (len(labels) == 0 || query.JobHasLabels(r, e, labels))
+	return query.MatchesExecution(r, filter, labels, e)
 }
 
 // ListDead returns up to limit dead letters from cursor on; it is ListExecutions for one state.
@@ -254,7 +254,7 @@ func ListDead(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int
 
 // ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
 func ReadHistory(r Reader, tenant, jobID string, cursor []byte, limit int) *History {
-	return query.ReadHistory(r, tenant, jobID, cursor, limit)
+	return query.ReadSelectedHistory(r, ExecutionFilter{Tenant: tenant, JobID: jobID}, false, cursor, limit)
 }
 
 // ReadOccurrences returns a page of up to limit occurrences of a job's current

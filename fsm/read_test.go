@@ -75,7 +75,7 @@ func (r *recorder) matching(f ExecutionFilter) []string {
 		if k[0] == KindStep && f.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP {
 			continue // steps that have ended are listed only on request
 		}
-		if e := rows.ExecutionAt(r.s, []byte(k)); e != nil && query.MatchesExecution(&f, e) {
+		if e := rows.ExecutionAt(r.s, []byte(k)); e != nil && query.MatchesExecution(r.s, f, nil, e) {
 			ids = append(ids, ExecutionID(e))
 		}
 	}

@@ -94,6 +94,7 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"PurgeDeadLetters":   {`{"executionIds":["acme~none~1~s~1767225600000"]}`, asOperator},
 
 	"RetryExecution":   {`{"id":"DEAD"}`, asProducer},
+	"RetryExecutions":  {`{"where":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
 	"CancelExecutions": {`{"filter":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
 	"DeleteJobs":       {`{"filter":{"tenant":"acme","idPrefix":"none"}}`, asOperator},
 	"GroupDeadLetters": {`{"tenant":"acme"}`, asViewer},

@@ -39,6 +39,7 @@ var commands = map[protoreflect.Name]string{
 	"WhoAmI": "auth whoami", "SetAuthMode": "auth mode", "CreateToken": "tokens create", "ListTokens": "tokens list",
 	"RevokeToken": "tokens revoke", "PutBinding": "bindings put", "ListBindings": "bindings list", "DeleteBinding": "bindings delete",
 	"ListAuditRecords": "audit list",
+	"RetryExecutions":  "executions retry",
 	"RetryExecution":   "executions retry", "CancelExecutions": "executions cancel", "DeleteJobs": "jobs delete",
 	"GroupDeadLetters": "dead-letters groups",
 	"ExplainJob":       "jobs explain",

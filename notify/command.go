@@ -32,7 +32,7 @@ func (c *Command) Send(ctx context.Context, m *Message) error {
 	for _, f := range []field{
 		{"NOTIFICATION", string(m.Kind)}, {"SUBJECT", m.Subject()}, {"COUNT", strconv.FormatUint(m.Count, 10)},
 		{"TENANT", m.Tenant}, {"QUEUE", m.Queue}, {"JOB_ID", m.JobID}, {"EXECUTION_ID", m.ExecutionID},
-		{"ERROR", m.Error}, {"LOG", m.Log}, {"URL", m.URL},
+		{"ERROR", m.Error}, {"ERROR_TYPE", m.errorType}, {"ERROR_LOCATION", m.errorLocation}, {"LOG", m.Log}, {"URL", m.URL},
 		{"TITLE", cmp.Or(m.title, m.JobID)}, {"STEP", cmp.Or(m.step, m.failedStep)}, {"EFFECT", m.effect()},
 	} {
 		cmd.Env = append(cmd.Env, "CARILLON_"+f.name+"="+f.value)

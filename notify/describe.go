@@ -116,6 +116,7 @@ func (n *Notifier) addExecution(ctx context.Context, m *Message, job *carillonv1
 	}
 	// Without a stored log, the rest of a program's error has the end of its output.
 	m.Error, m.Log, _ = strings.Cut(printable(text), "\n")
+	m.errorType, m.errorLocation = oneLine(attempt.GetErrorType()), oneLine(attempt.GetErrorLocation())
 	if m.origin != "" {
 		m.host = processID.ReplaceAllString(attempt.GetWorker(), "")
 	}
@@ -169,6 +170,7 @@ func (n *Notifier) addFailedStep(ctx context.Context, m *Message) error {
 		return nil
 	}
 	m.failedStep, m.item = failed.GetStep(), itemText(failed)
+	m.errorType, m.errorLocation = oneLine(failed.GetErrorType()), oneLine(failed.GetErrorLocation())
 	m.links = append(m.links, field{"Step page", pageURL(n.config.ConsoleURL, "execution", m.Tenant, failed.GetId())})
 	_, m.Log, _ = strings.Cut(printable(failed.GetError()), "\n") // the run's error has only its start
 	return n.addLog(ctx, m, failed, failed.GetAttempt())

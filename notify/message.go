@@ -85,6 +85,8 @@ type details struct {
 	step string
 	// failedStep and item say what failed in a workflow.
 	failedStep, item string
+	// errorType and errorLocation are what the worker reported with the error.
+	errorType, errorLocation string
 	// pause is the reason for which the job's failures have paused it.
 	pause string
 	// sequence is the key of the sequence that the dead letter blocks.
@@ -209,7 +211,14 @@ func (m *Message) fields() []field {
 	if m.Kind == Recovered {
 		run, why = "Last affected run", "Last "+strings.ToLower(why)
 	}
-	return slices.Concat(fields, []field{{run, timeText(m.Scheduled)}, {why, m.Error}}, m.effectFields())
+	fields = append(fields, field{run, timeText(m.Scheduled)}, field{why, m.Error})
+	if m.errorType != "" {
+		fields = append(fields, field{"Error type", m.errorType})
+	}
+	if m.errorLocation != "" {
+		fields = append(fields, field{"Error location", m.errorLocation})
+	}
+	return slices.Concat(fields, m.effectFields())
 }
 
 // identityFields says what ran, beginning with what its owner wrote.

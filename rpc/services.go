@@ -97,7 +97,7 @@ func newServices(b Backend, opts Options) *services {
 		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
 		tenants: &tenants.Service{Store: b, Usage: b, Clock: b},
 		pauses:  &pauses.Service{Store: b, Clock: b},
-		backlog: &backlog.Service{Shards: shards, Tasks: b, Clock: b, Log: log},
+		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: b, Clock: b, Log: log},
 		cluster: &cluster.Service{
 			Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit, LastAutoSplit: lastAuto, Regions: opts.Regions,
 		},
@@ -138,7 +138,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.workers.AwaitJournal), transport.Unary(s.executions.SignalExecution), transport.Unary(s.executions.SignalJob),
 
 		transport.Unary(s.backlog.RetryExecution), transport.Unary(s.backlog.CancelExecutions), transport.Unary(s.backlog.DeleteJobs),
-		transport.Unary(s.backlog.GroupDeadLetters),
+		transport.Unary(s.backlog.GroupDeadLetters), transport.Unary(s.backlog.RetryExecutions),
 
 		transport.Unary(s.queues.CreateQueue), transport.Unary(s.queues.GetQueue), transport.Unary(s.queues.ListQueues),
 		transport.Unary(s.queues.UpdateQueue), transport.Unary(s.queues.DeleteQueue), transport.Unary(s.queues.GetQueueDemand),

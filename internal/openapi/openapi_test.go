@@ -351,6 +351,7 @@ func callBadly(c *checker) {
 func callDeletes(c *checker) {
 	c.ok("POST /v1/dead-letters/requeue", `{"requestId": "1", "filter": {"queue": "mail"}}`)
 	c.ok("POST /v1/dead-letters/purge", `{"requestId": "2", "filter": {"queue": "mail"}}`)
+	c.ok("POST /v1/executions:retry", `{"requestId": "3", "where": {"queue": "mail"}}`)
 	c.ok("POST /v1/executions:cancel", `{"requestId": "3", "filter": {"queue": "mail"}}`)
 	c.ok("POST /v1/jobs:delete", `{"requestId": "4", "filter": {"idPrefix": "po"}}`)
 	for _, path := range []string{"jobs/report", "pauses/freeze", "queues/mail", "tenants/acme"} {

@@ -5,6 +5,9 @@ import (
 	"encoding/binary"
 	"math"
 	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
@@ -81,18 +84,28 @@ type Recent[T any] struct {
 // confirmer sets found[i] to the item that events[i] stands for, if it still has one in a shard's rows.
 type confirmer[T any] func(r fsm.Reader, events []*fsm.FailureEvent, found []*T)
 
-// ListFailures lists the failed attempts that the tenant, job and start time of q select. An empty queue matches all, and a beforeMS
-// of 0 sets no end.
+// ListFailures lists the failed attempts that match a selection.
 func ListFailures(
-	ctx context.Context, s shard.Source, q fsm.FailureQuery, queue string, beforeMS int64, p Paging,
+	ctx context.Context, s shard.Source, where *storagev1.Selection, p Paging,
 ) (page Recent[carillonv1.Failure], next string, err error) {
-	list := shard.ListOf("failures"+ifSet("before", beforeMS), q.Tenant, queue, q.JobID, decimal(q.SinceMS))
-	return listRecent(ctx, s, list, q, beforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*carillonv1.Failure) {
+	q := fsm.FailureQuery{Tenant: where.Tenant, JobID: where.JobId, SinceMS: where.SinceMs}
+	// rest is what only an execution's row can decide, apart from its queue.
+	rest := where.CloneVT()
+	rest.Tenant, rest.Queue, rest.JobId, rest.SinceMs, rest.BeforeMs = "", "", "", 0, 0
+	needsRow := rest.SizeVT() > 0
+	list := shard.ListOf("failures"+ifSet("before", where.BeforeMs)+selectionName(rest), q.Tenant, where.Queue, q.JobID, decimal(q.SinceMS))
+	return listRecent(ctx, s, list, q, where.BeforeMs, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*carillonv1.Failure) {
 		fsm.FindAll(r, executionIDs(events), func(i int, e *storagev1.Execution, _ []byte) {
-			if f := failureOf(events[i], e); queue == "" || f.GetQueue() == queue {
-				if found[i] = f; p.WithSummary && f != nil && e != nil {
-					summarizeFailure(r, f, e)
-				}
+			f := failureOf(events[i], e)
+			if f == nil || where.Queue != "" && f.Queue != where.Queue {
+				return
+			}
+			if needsRow && (e == nil || !fsm.SelectsAttempt(r, rest, e, events[i].Attempt(e))) {
+				return
+			}
+			found[i] = f
+			if p.WithSummary && e != nil {
+				summarizeFailure(r, f, e)
 			}
 		})
 	})
@@ -229,9 +242,14 @@ func failureOf(event *fsm.FailureEvent, e *storagev1.Execution) *carillonv1.Fail
 		return nil
 	}
 	// The strings are copied, because they share memory with the execution's whole row, payload and result included.
-	return &carillonv1.Failure{
+	f := &carillonv1.Failure{
 		Time: timeOf(event.Position.AtMS), Tenant: event.ID.Tenant, JobId: event.ID.JobID, ExecutionId: event.ID.String(),
 		Attempt: at.Number, Outcome: carillonv1.Outcome(at.Outcome), State: carillonv1.ExecutionState(e.GetState()),
 		Queue: strings.Clone(e.GetTemplate().GetQueue()), Error: strings.Clone(at.Error), Worker: strings.Clone(at.Worker),
+		ErrorType: strings.Clone(at.ErrorType), ErrorLocation: strings.Clone(at.ErrorLocation),
 	}
+	if at.StartedMs != 0 {
+		f.RunTime = durationpb.New(time.Duration(max(0, at.EndedMs-at.StartedMs)) * time.Millisecond)
+	}
+	return f
 }

@@ -91,6 +91,12 @@ func ifSet[V comparable](name string, value V) string {
 	return fmt.Sprintf(" %s=%#v", name, value)
 }
 
+// selectionName is ifSet for a selection, which may be nil.
+func selectionName(s *storagev1.Selection) string {
+	encoded, _ := s.MarshalVT() // it has no field that can fail
+	return ifSet("where", string(encoded))
+}
+
 func jobList(name string, f fsm.JobFilter) shard.List {
 	return labelledList(f.Labels, name+ifSet("recurring", f.Recurring), f.Tenant, f.Queue, f.IDPrefix, decimal(f.State))
 }
@@ -98,6 +104,7 @@ func jobList(name string, f fsm.JobFilter) shard.List {
 func executionList(name string, f fsm.ExecutionFilter, labels []fsm.LabelFilter) shard.List {
 	name += f.DeadGroup + ifSet("since", f.FinishedSinceMS) + ifSet("before", f.FinishedBeforeMS) + ifSet("handler", f.Handler) +
 		ifSet("sequence", f.SequenceKey)
+	name += selectionName(f.Selection)
 	if f.Suspended != nil {
 		name += fmt.Sprint(" suspended=", *f.Suspended)
 	}
@@ -190,12 +197,16 @@ type History struct {
 	Job *storagev1.Job
 }
 
-// ListHistory lists the outcomes of a job's occurrences.
-func ListHistory(ctx context.Context, s shard.Source, job fsm.JobRef, p Paging) (page History, next string, err error) {
-	return pageOfJob(ctx, s, job, shard.ListOf("history", job.Tenant, job.JobID), p, func(r fsm.Reader, from []byte) (History, []byte, error) {
+// ListHistory lists the outcomes of the occurrences of f's job.
+func ListHistory(
+	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, isNewestFirst bool, p Paging,
+) (page History, next string, err error) {
+	job := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobID}
+	list := shard.ListOf("history"+ifSet("newest", isNewestFirst)+selectionName(f.Selection), job.Tenant, job.JobID)
+	return pageOfJob(ctx, s, job, list, p, func(r fsm.Reader, from []byte) (History, []byte, error) {
 		view, exists := fsm.GetJob(r, job.Tenant, job.JobID)
-		h := fsm.ReadHistory(r, job.Tenant, job.JobID, from, p.Limit)
-		if !exists && p.Token == "" && h.Next == nil && len(h.Executions)+len(h.Verdicts)+len(h.Late) == 0 {
+		h := fsm.ReadSelectedHistory(r, f, isNewestFirst, from, p.Limit)
+		if !exists && p.Token == "" && isEmpty(h) && isEmpty(fsm.ReadHistory(r, job.Tenant, job.JobID, nil, 1)) {
 			return History{}, nil, refuse(fsm.NotFound, "no job %q in tenant %q, and no history of it", job.JobID, job.Tenant)
 		}
 		for _, e := range h.Executions {
@@ -205,10 +216,15 @@ func ListHistory(ctx context.Context, s shard.Source, job fsm.JobRef, p Paging) 
 	})
 }
 
+func isEmpty(h *fsm.History) bool {
+	return h.Next == nil && len(h.Executions)+len(h.Verdicts)+len(h.Late) == 0
+}
+
 // ListOccurrences lists a job's past and future occurrences in time order.
 func ListOccurrences(ctx context.Context, s shard.Source, q fsm.OccurrenceQuery, p Paging) (page *fsm.Occurrences, next string, err error) {
 	job := fsm.JobRef{Tenant: q.Tenant, JobID: q.JobID}
-	list := shard.ListOf("occurrences", q.Tenant, q.JobID, decimal(q.FromMS), decimal(q.ToMS), strconv.FormatBool(q.AllKinds))
+	name := "occurrences" + ifSet("newest", q.NewestFirst)
+	list := shard.ListOf(name, q.Tenant, q.JobID, decimal(q.FromMS), decimal(q.ToMS), strconv.FormatBool(q.AllKinds))
 	return pageOfJob(ctx, s, job, list, p, func(r fsm.Reader, from []byte) (*fsm.Occurrences, []byte, error) {
 		if found, _ := fsm.ReadOccurrences(r, q, from, p.Limit); found != nil {
 			return found, found.Next, nil

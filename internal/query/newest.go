@@ -32,14 +32,19 @@ func ListFinishedExecutions(
 	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging,
 ) (page Recent[Execution], next string, err error) {
 	q := fsm.FailureQuery{Tenant: f.Tenant, JobID: f.JobID, SinceMS: f.FinishedSinceMS, Steps: f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP}
+	beforeMS := f.FinishedBeforeMS
+	if where := f.Selection; where != nil {
+		q.SinceMS, beforeMS = where.SinceMs, where.BeforeMs
+	}
 	for state, types := range endingEvents {
-		if f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == state {
+		isPossible := f.Selection == nil || fsm.MayHaveState(f.Selection, state)
+		if isPossible && (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == state) {
 			q.Types |= types
 		}
 	}
 	p.Limit = min(p.Limit, maxNewestPage)
 	list := executionList("finished executions", f, labels)
-	return listRecent(ctx, s, list, q, f.FinishedBeforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Execution) {
+	return listRecent(ctx, s, list, q, beforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Execution) {
 		fsm.FindFinished(r, events, func(i int, e *storagev1.Execution) {
 			// A dead letter that was requeued has a newer ending.
 			isCurrent := e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing

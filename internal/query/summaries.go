@@ -118,6 +118,7 @@ func listedExecution(r fsm.Reader, e *storagev1.Execution, withPayload bool, p P
 
 func summarizeFailure(r fsm.Reader, f *carillonv1.Failure, e *storagev1.Execution) {
 	f.JobSummary, f.ItemValue = summarizeExecution(r, e), ItemValue(e)
+	f.TaskName = strings.Clone(fsm.TaskNameOf(e).Name)
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
 		f.Step = strings.Clone(fsm.ParseStep(e.Discriminator).Name)
 	}

@@ -41,6 +41,7 @@ const longTriesMs: Record<string, number> = {
   ApplyRepair: 900_000,
   BackfillJob: 120_000,
   CancelExecutions: 120_000,
+  RetryExecutions: 120_000,
   DeleteJobs: 120_000,
   DeleteTenant: 120_000,
   GroupDeadLetters: 120_000,

@@ -135,6 +135,10 @@ const CleanupTimeoutLevel = 5
 // cannot continue, a child can have a key scope, and a debounce passes on signals.
 const RelativesLevel = 5
 
+// SelectionLevel is the level from which an attempt stores the type and location of its error, a task can have a Selection, and a task can
+// retry executions.
+const SelectionLevel = 5
+
 // JournalPagesLevel is the level from which an undelete can send a journal in several log entries.
 const JournalPagesLevel = 5
 

@@ -98,6 +98,12 @@ func IsInstant(ms int64) bool { return ms > 0 && ms <= MaxInstantMS }
 
 func IsDuration(ms int64) bool { return ms >= 0 && ms <= MaxDurationMS }
 
+// These bound the type and the location of an attempt's error.
+const (
+	MaxErrorTypeBytes     = 256
+	MaxErrorLocationBytes = 512
+)
+
 // Clip bounds an error message.
 func Clip(s string) string {
 	if len(s) > MaxErrorBytes {

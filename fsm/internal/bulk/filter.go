@@ -3,6 +3,8 @@ package bulk
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -74,6 +76,10 @@ func validFilterTask(c *storagev1.StartTask) *result.Refusal {
 		return result.Invalid("filter.label", "has too many labels, or one that is too long")
 	case !filters.SameFilter(f, &storagev1.Filter{Tenant: f.Tenant, Queue: f.Queue}):
 		return result.Invalid("filter", "has a field that applies only to dead letters")
+	case f.Selection == nil && c.Kind == storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS:
+		return result.Invalid("where", "missing")
+	case f.Selection != nil && c.Kind == storagev1.TaskKind_TASK_KIND_DELETE_JOBS:
+		return result.Invalid("filter", "has a field that applies only to executions")
 	case len(c.Reason) > bound.MaxErrorBytes:
 		return result.Invalid("reason", "more than %d bytes", bound.MaxErrorBytes)
 	}
@@ -94,6 +100,7 @@ func filterTaskDifference(c *storagev1.StartTask, t *storagev1.Task) (fields []s
 		{"filter.queue", c.Filter.Queue == t.Filter.GetQueue()},
 		{"filter.label", slices.EqualFunc(c.Filter.Labels, t.Filter.GetLabels(), sameLabel)},
 		{"filter.id_prefix", c.Filter.IdPrefix == t.Filter.GetIdPrefix()},
+		{"where", proto.Equal(c.Filter.Selection, t.Filter.GetSelection())},
 		{"dry_run", c.DryRun == t.DryRun},
 		{"reason", c.Reason == t.Reason},
 	} {

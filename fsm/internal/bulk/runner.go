@@ -1,4 +1,4 @@
-// Package bulk runs tasks in bounded steps. It cancels and deletes by filter, deletes tenants, and
+// Package bulk runs tasks in bounded steps. It cancels, retries and deletes by filter, deletes tenants, and
 // passes the other kinds of task to their owners. Its parts belong to one fsm.Machine and are not
 // safe for concurrent use.
 package bulk
@@ -27,6 +27,9 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
+// maxSelectionBytes is more than the API's limits allow for all the fields of a selection.
+const maxSelectionBytes = 64 << 10
+
 // Runner starts tasks and advances them.
 type Runner struct {
 	Tx          *txn.Tx
@@ -36,6 +39,7 @@ type Runner struct {
 	Events      *events.Log
 	Tasks       *tasks.Registry
 	Executions  *executions.Store
+	Starter     *executions.Starter
 	Backfills   *recurring.Backfills
 	Releaser    *jobs.Releaser
 	Mover       *jobs.Mover
@@ -49,7 +53,15 @@ func (rn *Runner) Start(c *storagev1.StartTask) result.Result {
 	if c.Id == "" || len(c.Id) > 4*bound.MaxNameBytes || strings.IndexByte(c.Id, 0) >= 0 {
 		return result.Result{Refusal: result.Invalid("id", "malformed")}
 	}
-	if filters.IsFilterTask(c.Kind) && rn.Tx.HasJobFeatures() {
+	if c.Filter.GetSelection() != nil && rn.Tx.Meta.Level < bound.SelectionLevel { // other replicas may not know the field
+		c = c.CloneVT()
+		c.Filter.Selection = nil
+	}
+	if c.Filter.GetSelection().SizeVT() > maxSelectionBytes {
+		return result.Result{Refusal: result.Invalid("where", "more than %d bytes", maxSelectionBytes)}
+	}
+	isKnown := c.Kind != storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS || rn.Tx.Meta.Level >= bound.SelectionLevel
+	if filters.IsFilterTask(c.Kind) && rn.Tx.HasJobFeatures() && isKnown {
 		return rn.startFilterTask(c)
 	}
 	filter := c.Filter
@@ -109,6 +121,8 @@ func (rn *Runner) Step(c *storagev1.StepTask) result.Result {
 		rn.stepDeleteTenant(t, limit)
 	case storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
 		t = rn.stepCancel(t.Id, limit)
+	case storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS:
+		rn.Tasks.Scan(t, limit, retrier{rn, t})
 	case storagev1.TaskKind_TASK_KIND_DELETE_JOBS:
 		rn.stepDeleteJobs(t, limit)
 	case storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS:

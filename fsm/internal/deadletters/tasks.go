@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -133,8 +135,14 @@ func (dl *Queue) scan(t *storagev1.Task, prefix []byte, limit int, hasBudget fun
 // selects reports whether a dead letter matches the task's filter, and existed when the task started.
 func (dl *Queue) selects(t *storagev1.Task, e *storagev1.Execution) bool {
 	f := t.Filter
-	return e.FinishedMs <= t.CreatedMs && filters.MatchesDead(f, e) && filters.HasSequenceKey(e, dl.sequenceKeyOf(f)) &&
-		filters.InDeadGroup(e, dl.groupOf(f))
+	s := f.GetSelection()
+	if s == nil {
+		s = &storagev1.Selection{
+			Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(), BeforeMs: f.GetBeforeMs(), DeadReason: f.GetReason(),
+			ErrorContains: f.GetErrorContains(), Group: dl.groupOf(f), SequenceKey: dl.sequenceKeyOf(f),
+		}
+	}
+	return e.FinishedMs <= t.CreatedMs && filters.Selects(dl.Tx, s, e)
 }
 
 func (dl *Queue) count(t *storagev1.Task, item result.Item) {
@@ -147,7 +155,8 @@ func (dl *Queue) count(t *storagev1.Task, item result.Item) {
 
 // SameSelection reports whether two filters select the same dead letters.
 func (dl *Queue) SameSelection(a, b *storagev1.Filter) bool {
-	return filters.SameFilter(a, b) && dl.groupOf(a) == dl.groupOf(b) && dl.sequenceKeyOf(a) == dl.sequenceKeyOf(b)
+	return filters.SameFilter(a, b) && dl.groupOf(a) == dl.groupOf(b) && dl.sequenceKeyOf(a) == dl.sequenceKeyOf(b) &&
+		proto.Equal(a.GetSelection(), b.GetSelection())
 }
 
 // groupOf returns the group that a task's filter selects. Replicas below JobFeaturesLevel

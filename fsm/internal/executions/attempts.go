@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/events"
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobstore"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -17,11 +18,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// errorLeaseLost is the error of an execution whose last lease expired. It is stored
-// in rows, so replicas of different versions must agree on it, and changing it needs a
-// new level.
-const errorLeaseLost = "lease lost"
 
 // Tracker follows an attempt from its first heartbeat to its outcome.
 type Tracker struct {
@@ -178,9 +174,9 @@ func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 	case spec.IsPoisoned(e):
 		tr.Starter.giveUp(e, at, spec.PoisonedError(e))
 	case spec.AttemptsSpent(e):
-		tr.Starter.giveUp(e, at, errorLeaseLost)
+		tr.Starter.giveUp(e, at, filters.ErrorLeaseLost)
 	case spec.TooLateToRetry(e, tr.Tx.Stamp+delay):
-		tr.Starter.giveUp(e, at, spec.TooLateError(e, errorLeaseLost))
+		tr.Starter.giveUp(e, at, spec.TooLateError(e, filters.ErrorLeaseLost))
 	default:
 		tr.Tx.Meta.RetriedTotal++
 		if delay > 0 {
@@ -224,7 +220,7 @@ const timeoutGraceMS = 10_000
 const maxStopMS = bound.HourMS
 
 // ErrorTimedOut begins the error of an attempt that timed out. A worker that enforces
-// the timeout itself begins its error with the same words. Like errorLeaseLost, it is
+// the timeout itself begins its error with the same words. Like filters.ErrorLeaseLost, it is
 // stored in rows and must not change.
 const ErrorTimedOut = "attempt timed out"
 

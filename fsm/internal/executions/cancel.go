@@ -142,7 +142,7 @@ func (s *Store) CancelIfMatched(key []byte) {
 		return
 	}
 	if e, _ := tasks.UnfinishedIn(rows.Row{Key: key, Value: value}); e != nil {
-		if t := s.Tasks.CountCancelled(e); t != nil {
+		if t := s.Tasks.CountStored(e); t != nil {
 			s.CancelUnfinished(key, e, t.Reason)
 		}
 	}

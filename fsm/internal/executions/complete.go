@@ -2,6 +2,7 @@ package executions
 
 import (
 	"encoding/binary"
+	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -14,7 +15,7 @@ import (
 )
 
 // errorResultSize is the error of an attempt whose result was too large. Like
-// errorLeaseLost it is stored in rows, so it must not change even if the refusal's
+// filters.ErrorLeaseLost it is stored in rows, so it must not change even if the refusal's
 // wording or MaxResultBytes does.
 const errorResultSize = "result is more than 262144 bytes: the attempt has failed"
 
@@ -79,6 +80,7 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 	}
 	tr.noteSteps(e, c, outcome)
 	at := tr.Record(e, outcome, message, digest)
+	tr.noteErrorSource(at, c)
 	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
 		tr.Events.Emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)
 	}
@@ -124,6 +126,15 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 		tr.retryAfter(e, at, delay)
 	}
 	return at.State
+}
+
+// noteErrorSource stores the type and the location of the error that a worker has reported.
+func (tr *Tracker) noteErrorSource(at *storagev1.Attempt, c *storagev1.Completion) {
+	isFailure := c.Outcome == storagev1.Outcome_OUTCOME_FAILED || c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL
+	if isFailure && tr.Tx.Meta.Level >= bound.SelectionLevel {
+		at.ErrorType = strings.ToValidUTF8(c.ErrorType[:min(len(c.ErrorType), bound.MaxErrorTypeBytes)], "")
+		at.ErrorLocation = strings.ToValidUTF8(c.ErrorLocation[max(0, len(c.ErrorLocation)-bound.MaxErrorLocationBytes):], "")
+	}
 }
 
 // completeCancelled ends an execution whose worker was asked to stop. It is cancelled

@@ -8,22 +8,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
-	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 func DeadGroupID(reason storagev1.DeadReason, pattern string) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(string(rune('0'+reason))+pattern))
-}
-
-// InDeadGroup reports whether a dead letter belongs to a group. An empty id matches all.
-func InDeadGroup(e *storagev1.Execution, id string) bool {
-	return id == "" || id == DeadGroupID(spec.DeadReason(e), ErrorPattern(e.Error))
-}
-
-// HasSequenceKey reports whether e has a sequence key. An empty key matches all.
-func HasSequenceKey(e *storagev1.Execution, key string) bool {
-	return key == "" || key == e.Template.GetSequence().GetKey()
 }
 
 // ErrorPattern implements fsm.ErrorPattern. Requeue and purge tasks depend on the result, so changing it takes a
@@ -89,15 +78,6 @@ func isVersionedName(word string) bool {
 
 func isASCIIDigit(c byte) bool  { return '0' <= c && c <= '9' }
 func isASCIILetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
-
-func MatchesDead(f *storagev1.Filter, e *storagev1.Execution) bool {
-	return (f.GetTenant() == "" || f.Tenant == e.Tenant) &&
-		(f.GetQueue() == "" || f.Queue == e.Template.GetQueue()) &&
-		(f.GetJobId() == "" || f.JobId == e.JobId) &&
-		(f.GetBeforeMs() == 0 || e.FinishedMs < f.BeforeMs) &&
-		(f.GetReason() == storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.Reason == spec.DeadReason(e)) &&
-		strings.Contains(e.Error, f.GetErrorContains())
-}
 
 // ChangeOf returns the changes that an order makes, with a digest instead of the
 // payload, or nil if it makes none. They distinguish a retry from a different order.

@@ -12,7 +12,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A filter task cancels the executions, or deletes the jobs, of one tenant that match a
+// A filter task cancels or retries the executions, or deletes the jobs, of one tenant that match a
 // filter. It scans one kind of row after another. Its cursor is the key at which the
 // scan continues, so the cursor's first byte is the current kind.
 //
@@ -37,7 +37,8 @@ func HasLabel(labels []*storagev1.KeyValue, key, value string, anyValue bool) bo
 }
 
 func IsFilterTask(kind storagev1.TaskKind) bool {
-	return kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS || kind == storagev1.TaskKind_TASK_KIND_DELETE_JOBS
+	return kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS || kind == storagev1.TaskKind_TASK_KIND_DELETE_JOBS ||
+		kind == storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS
 }
 
 var (
@@ -55,7 +56,9 @@ var (
 func ScanOrder(t *storagev1.Task) []byte {
 	switch {
 	case t.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS:
-		return cancelOrder
+		return cancelKinds(t.Filter.GetSelection())
+	case t.Kind == storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS:
+		return []byte{keys.KindRetrying}
 	case t.Kind == storagev1.TaskKind_TASK_KIND_MOVE_EXECUTIONS:
 		return moveOrder
 	case !HasDeletedJobs(t):
@@ -63,6 +66,33 @@ func ScanOrder(t *storagev1.Task) []byte {
 	default:
 		return deleteOrder
 	}
+}
+
+// cancelKinds returns the part of cancelOrder that can hold a match, so that cancelling the retries does not scan a tenant's backlog. s may
+// be nil. The result is never empty.
+func cancelKinds(s *storagev1.Selection) []byte {
+	if s == nil {
+		return cancelOrder
+	}
+	kinds := slices.DeleteFunc(slices.Clone(cancelOrder), func(kind byte) bool {
+		return !slices.ContainsFunc(statesIn[kind], func(state storagev1.ExecutionState) bool { return MayHaveState(s, state) })
+	})
+	if len(kinds) == 0 {
+		return cancelOrder[:1]
+	}
+	return kinds
+}
+
+// statesIn has the states of the executions that a task finds through each kind of row.
+var statesIn = map[byte][]storagev1.ExecutionState{
+	keys.KindLeased:   {storagev1.ExecutionState_EXECUTION_STATE_LEASED},
+	keys.KindRetrying: {storagev1.ExecutionState_EXECUTION_STATE_RETRYING},
+	keys.KindReady:    {storagev1.ExecutionState_EXECUTION_STATE_READY},
+	keys.KindJob:      {storagev1.ExecutionState_EXECUTION_STATE_WAITING},
+	keys.KindHeld: {
+		storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED,
+		storagev1.ExecutionState_EXECUTION_STATE_RUNNING,
+	},
 }
 
 // HasDeletedJobs reports whether t has deleted jobs by filter, whose executions it must then cancel.

@@ -30,7 +30,8 @@ func Active(r rows.Reader) bool { return rows.ReadMeta(r).GetQuarantine() != nil
 // execution that a cancellation can create comes from a backfill or a queued occurrence,
 // which the release ends before it scans the executions.
 func MayRunTask(meta *storagev1.Meta, kind storagev1.TaskKind) bool {
-	removesWork := filters.IsFilterTask(kind) || kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD || kind == storagev1.TaskKind_TASK_KIND_DELETE_TENANT
+	removesWork := filters.IsFilterTask(kind) && kind != storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS ||
+		kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD || kind == storagev1.TaskKind_TASK_KIND_DELETE_TENANT
 	return meta.GetQuarantine() == nil || removesWork && meta.Level >= bound.RecoveryLevel
 }
 

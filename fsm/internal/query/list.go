@@ -2,8 +2,6 @@ package query
 
 import (
 	"bytes"
-	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -12,7 +10,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
-	"github.com/carillon-scheduler/carillon/internal/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -99,54 +96,6 @@ func (f *JobFilter) matches(v *JobView) bool {
 		(f.Queue == "" || f.Queue == v.Job.Template.GetQueue())
 }
 
-// ExecutionFilter selects executions. Empty fields match all; a job needs its tenant.
-type ExecutionFilter struct {
-	Tenant string
-	JobID  string
-	Queue  string
-	State  storagev1.ExecutionState
-	Kind   storagev1.ExecutionKind
-	// With any of these only dead letters match.
-	Reason        storagev1.DeadReason
-	DeadBeforeMS  int64
-	ErrorContains string
-	DeadGroup     string
-	// With either of these only finished executions match. The first is inclusive.
-	FinishedSinceMS, FinishedBeforeMS int64
-	// Handler is the value of the header "handler".
-	Handler string
-	// SequenceKey needs the tenant. A list then has the members of each sequence in order.
-	SequenceKey string
-	// Suspended, unless it is nil, selects the executions with or without a suspension.
-	Suspended *bool
-}
-
-func (f *ExecutionFilter) onlyFinished() bool {
-	return f.FinishedSinceMS != 0 || f.FinishedBeforeMS != 0
-}
-
-func (f *ExecutionFilter) matchesTime(e *storagev1.Execution) bool {
-	return !f.onlyFinished() || e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED &&
-		e.FinishedMs >= f.FinishedSinceMS && (f.FinishedBeforeMS == 0 || e.FinishedMs < f.FinishedBeforeMS)
-}
-
-func (f *ExecutionFilter) onlyDead() bool {
-	return f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || f.DeadBeforeMS != 0 || f.ErrorContains != "" || f.DeadGroup != ""
-}
-
-// MatchesExecution uses the same test as requeue and purge, so that a list shows what they
-// would affect.
-func MatchesExecution(f *ExecutionFilter, e *storagev1.Execution) bool {
-	return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == e.State) &&
-		(f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || f.Kind == e.Kind) &&
-		(f.Suspended == nil || *f.Suspended == (e.Suspension != nil)) &&
-		(!f.onlyDead() || e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD) &&
-		f.matchesTime(e) && (f.Handler == "" || filters.HasLabel(e.Template.GetHeaders(), jobheader.Handler, f.Handler, false)) &&
-		filters.MatchesDead(&storagev1.Filter{
-			Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Reason: f.Reason, BeforeMs: f.DeadBeforeMS, ErrorContains: f.ErrorContains,
-		}, e) && filters.InDeadGroup(e, f.DeadGroup) && filters.HasSequenceKey(e, f.SequenceKey)
-}
-
 func ListExecutions(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
 	return ListExecutionsByLabel(r, filter, nil, cursor, limit, budget)
 }
@@ -157,22 +106,11 @@ const jobLookupCost = 8
 func ListExecutionsByLabel(
 	r rows.Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
 ) (found []*storagev1.Execution, next []byte) {
-	if filter.onlyDead() && filter.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
-		filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD // no other rows need be read
-	}
-	if filter.Suspended != nil && *filter.Suspended {
-		filter.State = cmp.Or(filter.State, storagev1.ExecutionState_EXECUTION_STATE_RETRYING)
-	}
 	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: filter, limit: limit}
+	matches := filter.matcher(lookups{r, w.Finder}, labels)
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
-		if e == nil || late || !MatchesExecution(&filter, e) {
+		if e == nil || late || !matches(e) {
 			return false
-		}
-		if len(labels) > 0 {
-			w.Spent += jobLookupCost
-			if !JobHasLabels(r, e, labels) {
-				return false
-			}
 		}
 		found = append(found, e)
 		return true
@@ -180,10 +118,15 @@ func ListExecutionsByLabel(
 	return found, next
 }
 
-// JobHasLabels reports whether the job of an execution still exists and has all the labels.
-func JobHasLabels(r rows.Reader, e *storagev1.Execution, labels []LabelFilter) bool {
-	j := rows.ReadJob(r, e.Tenant, e.JobId)
-	return j != nil && j.Incarnation == e.Incarnation && hasLabels(j, labels)
+// lookups charges the rows that a matcher looks up to the budget of a list.
+type lookups struct {
+	rows.Reader
+	budget *search.Finder
+}
+
+func (l lookups) Get(key []byte) ([]byte, bool) {
+	l.budget.Spent += jobLookupCost
+	return l.Reader.Get(key)
 }
 
 func ListDead(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
@@ -205,23 +148,36 @@ type History struct {
 // maxHistoryRows bounds the rows that one page of history reads.
 const maxHistoryRows = 20_000
 
-func ReadHistory(r rows.Reader, tenant, jobID string, cursor []byte, limit int) *History {
-	h := &History{}
-	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: ExecutionFilter{Tenant: tenant, JobID: jobID}, limit: limit}
+// ReadSelectedHistory implements fsm.ReadSelectedHistory.
+func ReadSelectedHistory(r rows.Reader, f ExecutionFilter, isNewestFirst bool, cursor []byte, limit int) *History {
+	if isNewestFirst {
+		return readNewestHistory(r, f, cursor, limit)
+	}
+	h, matches := &History{}, f.matcher(r, nil)
+	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: f, limit: limit}
 	h.Next = w.run(cursor, func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
-		switch {
-		case v != nil:
-			h.Verdicts = append(h.Verdicts, v)
-		case !MatchesExecution(&w.filter, e), rows.IsStep(e) && !late:
-			return false
-		case late:
-			h.Late = append(h.Late, e)
-		default:
-			h.Executions = append(h.Executions, e)
-		}
-		return true
+		return h.add(&f, matches, e, v, late)
 	})
 	return h
+}
+
+// add adds an execution, a range or a late attempt if the history of f has it, and reports whether it did.
+func (h *History) add(
+	f *ExecutionFilter, matches func(*storagev1.Execution) bool, e *storagev1.Execution, v *storagev1.RangeVerdict, late bool,
+) bool {
+	switch {
+	case f.Selection != nil && (v != nil || late):
+		return false
+	case v != nil:
+		h.Verdicts = append(h.Verdicts, v)
+	case !matches(e), rows.IsStep(e) && !late:
+		return false
+	case late:
+		h.Late = append(h.Late, e)
+	default:
+		h.Executions = append(h.Executions, e)
+	}
+	return true
 }
 
 // walk iterates in key order over the rows that can hold executions, so that a key can
@@ -261,6 +217,19 @@ func (w *walk) run(cursor []byte, fn func(e *storagev1.Execution, v *storagev1.R
 	return next
 }
 
+// endedStates are the final states other than DEAD, and unfinishedStates those that are not final.
+var (
+	endedStates = []storagev1.ExecutionState{
+		storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED,
+		storagev1.ExecutionState_EXECUTION_STATE_EXPIRED, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED,
+	}
+	unfinishedStates = []storagev1.ExecutionState{
+		storagev1.ExecutionState_EXECUTION_STATE_WAITING, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED,
+		storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_LEASED,
+		storagev1.ExecutionState_EXECUTION_STATE_RUNNING, storagev1.ExecutionState_EXECUTION_STATE_RETRYING,
+	}
+)
+
 // spans returns the key ranges to read for the filter, in order.
 func (w *walk) spans() []keys.Span {
 	f := w.filter
@@ -268,10 +237,7 @@ func (w *walk) spans() []keys.Span {
 		return w.sequenceSpans()
 	}
 	var spans []keys.Span
-	wants := func(states ...storagev1.ExecutionState) bool {
-		return (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || slices.Contains(states, f.State)) &&
-			(!f.onlyFinished() || states[0] >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
-	}
+	wants := f.mayHaveState
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_RETRYING) {
 		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindRetrying, f.Tenant, f.JobID)))
 	}
@@ -289,7 +255,7 @@ func (w *walk) spans() []keys.Span {
 		spans = append(spans, search.ReadySpans(w.Rows, f.Tenant, f.Queue)...)
 	}
 	if f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
-		if f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		if wants(endedStates...) || wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
 			spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindStep, f.Tenant, f.JobID)))
 		}
 		return spans
@@ -297,8 +263,7 @@ func (w *walk) spans() []keys.Span {
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_WAITING) {
 		spans = append(spans, w.waitingSpans()...)
 	}
-	if wants(storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED,
-		storagev1.ExecutionState_EXECUTION_STATE_EXPIRED, storagev1.ExecutionState_EXECUTION_STATE_SKIPPED) {
+	if wants(endedStates...) {
 		spans = append(spans, w.endedSpans()...)
 	}
 	return spans
@@ -370,17 +335,41 @@ func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.R
 }
 
 func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+	matches := filter.matcher(r, nil)
 	rows.ScanPrefix(r, filter.deadPrefix(), func(key, value []byte) bool {
 		if more = maxRows <= 0 || maxBytes <= 0; more {
 			return false
 		}
 		maxRows, maxBytes = maxRows-1, maxBytes-len(value)
 		id := keys.MustIdentity(key)
-		if e := rows.DecodeNamed(key, value, &id); MatchesExecution(&filter, e) {
+		if e := rows.DecodeNamed(key, value, &id); matches(e) {
 			fn(e)
 		}
 		return true
 	})
+	return more
+}
+
+// ScanRetried implements fsm.ScanRetried. It reads the ready executions last, because most of those have never failed.
+func ScanRetried(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+	w, matches := walk{Finder: search.NewFinder(r, 0), filter: filter}, filter.matcher(r, nil)
+	for _, s := range w.spans() {
+		if more || s.Start[0] == keys.KindDead || s.Start[0] == keys.KindEnded || s.Start[0] == keys.KindStep {
+			continue
+		}
+		r.Scan(s.Start, s.End, func(key, value []byte) bool {
+			more = maxRows <= 0 || maxBytes <= 0
+			if more {
+				return false
+			}
+			e, _, _ := w.decode(key, value)
+			maxRows, maxBytes = maxRows-1, maxBytes-e.SizeVT()
+			if e != nil && !filters.IsFinal(e.State) && filters.FailedAttempt(e) != nil && matches(e) {
+				fn(e)
+			}
+			return true
+		})
+	}
 	return more
 }
 

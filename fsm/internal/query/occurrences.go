@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"encoding/binary"
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -35,6 +36,8 @@ type OccurrenceQuery struct {
 	// NowMS is the reader's current time, used to compute how far back retention
 	// reaches.
 	NowMS int64
+	// NewestFirst reverses the order, across all pages.
+	NewestFirst bool
 }
 
 // Occurrence is one scheduled time of a job with its execution, or a range of times
@@ -71,6 +74,9 @@ func ReadOccurrences(r rows.Reader, q OccurrenceQuery, cursor []byte, limit int)
 	if j == nil {
 		return nil, false
 	}
+	if q.NewestFirst {
+		return readNewestOccurrences(r, q, j, cursor, limit), true
+	}
 	c := &occurrenceLister{Finder: search.NewFinder(r, 0), q: q, j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows}
 	return c.page(), true
 }
@@ -90,6 +96,10 @@ type occurrenceLister struct {
 	withSteps bool
 	// withTemplates keeps the executions' settings, such as their queues, which a page of occurrences leaves out.
 	withTemplates bool
+	// isHistory includes all incarnations and the late attempts, and keeps the templates. j may then be nil.
+	isHistory bool
+	// skipsEarlierRanges leaves out the stored ranges that begin before the query's start.
+	skipsEarlierRanges bool
 
 	// fromMS is the start time, from the query or the cursor.
 	fromMS int64
@@ -103,39 +113,66 @@ type occurrenceLister struct {
 type listedOccurrence struct {
 	order []byte
 	Occurrence
+	// verdict is the row of a range. isLate means that Execution is the row of a late attempt.
+	verdict *storagev1.RangeVerdict
+	isLate  bool
 }
 
 func occurrenceOrder(nominalMS int64, char byte, discriminator string) []byte {
 	return append(append(keys.AppendTime(nil, nominalMS), char), discriminator...)
 }
 
+// orderOf returns the sort key of a row. tail is the rest of its key after the discriminator.
+func (c *occurrenceLister) orderOf(id *keys.Identity, char byte, tail []byte) []byte {
+	order := occurrenceOrder(id.NominalMS, char, id.Discriminator)
+	if c.isHistory {
+		order = append(binary.BigEndian.AppendUint64(append(order, 0), id.Incarnation), tail...)
+	}
+	return order
+}
+
 func (c *occurrenceLister) page() *Occurrences {
 	out := &Occurrences{Job: c.j}
+	c.readRows(c.groups())
+	c.ofJob(out)
+	items, next := c.cut()
+	out.List, out.Next = occurrencesIn(items), next
+	return out
+}
+
+func occurrencesIn(items []listedOccurrence) (list []Occurrence) {
+	for _, item := range items {
+		list = append(list, item.Occurrence)
+	}
+	return list
+}
+
+// readRows collects the items of the groups, and the leased and ready executions.
+func (c *occurrenceLister) readRows(groups []rowGroup) {
 	c.fromMS = max(c.q.FromMS, 0)
 	if at := keys.ReadPart(c.cursor); len(c.cursor) > 0 {
 		c.fromMS = max(c.fromMS, at.Time())
 	}
-	if groups := c.groups(); len(groups) > 0 {
-		most := max(1, maxHistoryRows/len(groups))
-		for _, group := range groups {
-			c.group(group, most)
-		}
+	for _, group := range groups {
+		c.group(group, max(1, maxHistoryRows/len(groups)))
 	}
 	c.leased()
-	c.ready()
-	c.ofJob(out)
+	if c.j != nil {
+		c.ready()
+	}
+}
 
+// cut sorts the collected items, and returns those of the page and the cursor of the next.
+func (c *occurrenceLister) cut() (page []listedOccurrence, next []byte) {
 	slices.SortFunc(c.items, func(a, b listedOccurrence) int { return bytes.Compare(a.order, b.order) })
 	n := 0
 	for n < len(c.items) && n < c.limit && !c.beyond(c.items[n].order) {
-		out.List = append(out.List, c.items[n].Occurrence)
 		n++
 	}
-	out.Next = c.end
 	if n < len(c.items) && !c.beyond(c.items[n].order) {
-		out.Next = c.items[n].order
+		return c.items[:n], c.items[n].order
 	}
-	return out
+	return c.items[:n], c.end
 }
 
 func (c *occurrenceLister) beyond(order []byte) bool {
@@ -150,44 +187,53 @@ func (c *occurrenceLister) truncateAt(order []byte) {
 }
 
 // add adds an occurrence if it is within the query's range and not on an earlier page.
-func (c *occurrenceLister) add(order []byte, o Occurrence) {
-	if bytes.Compare(order, c.cursor) < 0 || o.ToMS < c.q.FromMS || c.q.ToMS != 0 && o.FromMS > c.q.ToMS {
+func (c *occurrenceLister) add(o listedOccurrence) {
+	if bytes.Compare(o.order, c.cursor) < 0 || o.ToMS < c.q.FromMS || c.q.ToMS != 0 && o.FromMS > c.q.ToMS {
 		return
 	}
-	c.items = append(c.items, listedOccurrence{order, o})
+	c.items = append(c.items, o)
 }
 
 func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
-	if e.Incarnation != c.j.Incarnation || !c.q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE ||
+	if !c.isHistory && e.Incarnation != c.j.Incarnation || !c.q.AllKinds && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE ||
 		rows.IsStep(e) && !c.withSteps {
 		return
 	}
 	c.bytes += e.SizeVT()
 	queue := e.Template.GetQueue()
-	e.Result, e.Progress = nil, nil
-	if !c.withTemplates {
+	e.Result = nil
+	if !c.isHistory {
+		e.Progress = nil
+	}
+	if !c.withTemplates && !c.isHistory {
 		e.Template = nil
 	}
-	c.add(occurrenceOrder(e.NominalMs, keys.KindChar(e.Kind), e.Discriminator), Occurrence{
-		FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e, Queue: queue,
+	c.add(listedOccurrence{
+		order:      c.orderOf(new(keys.IdentityOf(e)), keys.KindChar(e.Kind), nil),
+		Occurrence: Occurrence{FromMS: e.NominalMs, ToMS: e.NominalMs, Count: 1, Execution: e, Queue: queue},
 	})
 }
 
 func (c *occurrenceLister) addWithout(nominalMS int64, why string) {
-	c.add(occurrenceOrder(nominalMS, keys.CharSchedule, ""), Occurrence{FromMS: nominalMS, ToMS: nominalMS, Count: 1, Why: why})
+	c.add(listedOccurrence{
+		order: occurrenceOrder(nominalMS, keys.CharSchedule, ""), Occurrence: Occurrence{FromMS: nominalMS, ToMS: nominalMS, Count: 1, Why: why},
+	})
 }
 
-func (c *occurrenceLister) addVerdict(v *storagev1.RangeVerdict, discriminator string) {
-	c.add(occurrenceOrder(v.FromMs, keys.CharRange, discriminator), Occurrence{
-		FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs,
+func (c *occurrenceLister) addVerdict(v *storagev1.RangeVerdict, incarnation uint64, discriminator string) {
+	c.add(listedOccurrence{
+		order:      c.orderOf(&keys.Identity{Incarnation: incarnation, NominalMS: v.FromMs, Discriminator: discriminator}, keys.CharRange, nil),
+		Occurrence: Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs},
+		verdict:    v,
 	})
 }
 
 // rowGroup is the rows of one key space that have one kind, in the order of their nominal instants. Its prefix ends before
 // the instant.
 type rowGroup struct {
-	prefix []byte
-	char   byte
+	prefix      []byte
+	incarnation uint64
+	char        byte
 }
 
 // groups lists the places whose keys start with the job.
@@ -202,7 +248,7 @@ func (c *occurrenceLister) groups() (groups []rowGroup) {
 			key := keys.AppendIdentity(bytes.Clone(prefix), &id, char)
 			// Cut off what follows the kind: the time, and the terminator of an empty
 			// discriminator.
-			groups = append(groups, rowGroup{key[:len(key)-8-1], char})
+			groups = append(groups, rowGroup{key[:len(key)-8-1], c.j.Incarnation, char})
 		}
 	}
 	for _, kind := range [...]byte{keys.KindRetrying, keys.KindDead, keys.KindHeld} {
@@ -219,7 +265,7 @@ func (c *occurrenceLister) groups() (groups []rowGroup) {
 // it.
 func (c *occurrenceLister) group(g rowGroup, most int) {
 	fromMS := c.fromMS
-	if g.char == keys.CharRange {
+	if g.char == keys.CharRange && !c.skipsEarlierRanges {
 		fromMS = 0
 		if at := keys.ReadPart(c.cursor); len(c.cursor) > 0 {
 			fromMS = at.Time()
@@ -232,13 +278,17 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 	read, had := 0, len(c.items)
 	c.Rows.Scan(keys.AppendTime(bytes.Clone(g.prefix), fromMS), end, func(key, value []byte) bool {
 		k := keys.ReadPart(key[len(g.prefix):])
-		id := keys.Identity{Tenant: c.q.Tenant, JobID: c.q.JobID, Incarnation: c.j.Incarnation}
+		id := keys.Identity{Tenant: c.q.Tenant, JobID: c.q.JobID, Incarnation: g.incarnation}
 		id.NominalMS, id.Discriminator = k.Time(), k.Name()
 		id.Kind, _ = keys.CharKind(g.char)
+		var fencing []byte
+		if g.char == keys.CharLate {
+			fencing = binary.BigEndian.AppendUint64(nil, k.U64())
+		}
 		if !k.End() {
 			panic(keys.Corrupt(key))
 		}
-		order := occurrenceOrder(id.NominalMS, g.char, id.Discriminator)
+		order := c.orderOf(&id, g.char, fencing)
 		if bytes.Compare(order, c.cursor) < 0 {
 			return true
 		}
@@ -247,7 +297,12 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 			return false
 		}
 		read++
-		c.row(key, bytes.Clone(value), &id)
+		if g.char == keys.CharLate {
+			late := Occurrence{FromMS: id.NominalMS, ToMS: id.NominalMS, Execution: rows.DecodeNamed(key, bytes.Clone(value), &id)}
+			c.add(listedOccurrence{order: order, Occurrence: late, isLate: true})
+		} else {
+			c.row(key, bytes.Clone(value), &id)
+		}
 		return true
 	})
 }
@@ -257,7 +312,7 @@ func (c *occurrenceLister) row(key, value []byte, id *keys.Identity) {
 	case key[0] == keys.KindEnded && id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED:
 		v := &storagev1.RangeVerdict{}
 		rows.MustDecode(key, value, v.UnmarshalVT)
-		c.addVerdict(v, id.Discriminator)
+		c.addVerdict(v, id.Incarnation, id.Discriminator)
 	case key[0] == keys.KindRetrying:
 		if e, _ := c.At(keys.ExecutionTimer(rows.RetryTime(key, value), keys.TimerRetry, id), id); e != nil {
 			c.addExecution(e)
@@ -401,7 +456,7 @@ func (c *occurrenceLister) pending() {
 	first, ok := series.Next(j, j.WatermarkMs)
 	for _, v := range j.Horizon.GetSkipped() {
 		if v.ToMs > j.WatermarkMs && (c.q.ToMS != 0 || !ok || v.FromMs <= first) {
-			c.addVerdict(v, v.Why)
+			c.addVerdict(v, j.Incarnation, v.Why)
 		}
 	}
 	if !ok {

@@ -23,8 +23,9 @@ func ScanBlocked(r rows.Reader, e *storagev1.Execution, fn func(jobID string) bo
 
 // ScanDeadMembers implements fsm.ScanDeadMembers.
 func ScanDeadMembers(r rows.Reader, filter ExecutionFilter, maxRows int, fn func(*storagev1.Execution)) {
+	matches := filter.matcher(r, nil)
 	scanDeadMembers(r, filter.deadPrefix(), func(_, _ []byte, e *storagev1.Execution) bool {
-		if MatchesExecution(&filter, e) {
+		if matches(e) {
 			fn(e)
 		}
 		maxRows--
@@ -60,24 +61,25 @@ func (f *ExecutionFilter) deadPrefix() []byte {
 }
 
 // sequenceSpans is spans for a filter with a sequence key: the dead letters without a position, the members, and the history.
-func (w *walk) sequenceSpans() []keys.Span {
+func (w *walk) sequenceSpans() (spans []keys.Span) {
 	f := w.filter
-	dead, members := keys.PrefixSpan(f.deadPrefix()), keys.PrefixSpan(keys.OfJob(keys.KindSequence, f.Tenant, f.tag()))
-	switch {
-	case f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED:
-		return append([]keys.Span{dead, members}, w.endedSpans()...)
-	case f.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD:
-		return []keys.Span{dead, members}
-	case f.State < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
-		return []keys.Span{members}
+	if f.mayHaveState(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
+		spans = append(spans, keys.PrefixSpan(f.deadPrefix()))
 	}
-	return w.endedSpans()
+	if f.mayHaveState(storagev1.ExecutionState_EXECUTION_STATE_DEAD) || f.mayHaveState(unfinishedStates...) {
+		spans = append(spans, keys.PrefixSpan(keys.OfJob(keys.KindSequence, f.Tenant, f.tag())))
+	}
+	if f.mayHaveState(endedStates...) {
+		spans = append(spans, w.endedSpans()...)
+	}
+	return spans
 }
 
 // member returns the execution for a row of a sequence. It may return nil for one that cannot match.
 func (w *walk) member(key, value []byte) (e *storagev1.Execution) {
 	m, tenant := &storagev1.SequenceMember{}, w.filter.Tenant
-	if rows.MustDecode(key, value, m.UnmarshalVT); !m.Dead && w.filter.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+	rows.MustDecode(key, value, m.UnmarshalVT)
+	if !m.Dead && !w.filter.mayHaveState(unfinishedStates...) {
 		return nil
 	}
 	w.Spent += jobLookupCost

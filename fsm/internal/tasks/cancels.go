@@ -44,15 +44,13 @@ func (reg *Registry) CountCancellations(tenant string) (n int) {
 // cleanup step, which is meant to outlast the cancellation of its run.
 func (reg *Registry) Matches(t *storagev1.Task, e *storagev1.Execution) bool {
 	f := t.Filter
-	if !filters.CoversExecution(t, e) || e.CancelRequested || e.Cleanup != nil || e.CleansUp ||
-		f.Queue != "" && f.Queue != e.Template.GetQueue() {
+	if !filters.CoversExecution(t, e) || e.CancelRequested || e.Cleanup != nil || e.CleansUp {
 		return false
 	}
-	if len(f.Labels) == 0 {
-		return true
+	if f.Selection != nil {
+		return filters.Selects(reg.Tx, f.Selection, e)
 	}
-	j := rows.ReadJob(reg.Tx, e.Tenant, e.JobId)
-	return j.GetIncarnation() == e.Incarnation && filters.MatchesAll(f.Labels, j.Labels)
+	return filters.Selects(reg.Tx, &storagev1.Selection{Queue: f.Queue, Labels: f.Labels}, e)
 }
 
 // MarkIfNew protects an execution that has just been created or requeued from the
@@ -66,10 +64,20 @@ func (reg *Registry) MarkIfNew(e *storagev1.Execution) {
 }
 
 // CountCancelled counts e as done in the first task that cancels it, and returns that task
-// or nil. The caller must then cancel e.
+// or nil. The caller must then cancel e. It is for an execution between two states, so tasks that select by state leave e alone until
+// it has been stored: one that has just woken from a sleep would pass for a retry.
 func (reg *Registry) CountCancelled(e *storagev1.Execution) *storagev1.Task {
+	return reg.countCancelled(e, false)
+}
+
+// CountStored is CountCancelled for an execution that was read from its row.
+func (reg *Registry) CountStored(e *storagev1.Execution) *storagev1.Task {
+	return reg.countCancelled(e, true)
+}
+
+func (reg *Registry) countCancelled(e *storagev1.Execution, isStored bool) *storagev1.Task {
 	for _, t := range reg.cancels {
-		if !t.DryRun && reg.Matches(t.Task, e) {
+		if !t.DryRun && (isStored || !filters.DependsOnState(t.Filter.Selection)) && reg.Matches(t.Task, e) {
 			t.SeenCount++
 			t.DoneCount++
 			t.changed = true

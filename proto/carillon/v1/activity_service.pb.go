@@ -825,7 +825,10 @@ type ListFailuresRequest struct {
 	// Only failures before this time.
 	Before *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=before,proto3" json:"before,omitempty"`
 	// Include job_summary and item_value.
-	WithSummary   bool `protobuf:"varint,8,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
+	WithSummary bool `protobuf:"varint,8,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
+	// Selects the failures. Its error text, group and times are compared with the failed attempt, and the rest with the execution. It
+	// replaces tenant and the other filters of this request, which must then be empty.
+	Where         *ExecutionFilter `protobuf:"bytes,20,opt,name=where,proto3" json:"where,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -914,6 +917,13 @@ func (x *ListFailuresRequest) GetWithSummary() bool {
 		return x.WithSummary
 	}
 	return false
+}
+
+func (x *ListFailuresRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
+	}
+	return nil
 }
 
 // ListFailuresResponse is one page of failures.
@@ -1020,7 +1030,14 @@ type Failure struct {
 	// The name of the workflow step, if the execution is one. Set only with with_summary.
 	Step string `protobuf:"bytes,13,opt,name=step,proto3" json:"step,omitempty"`
 	// As in Execution. Set only with with_summary.
-	ItemValue     string `protobuf:"bytes,14,opt,name=item_value,json=itemValue,proto3" json:"item_value,omitempty"`
+	ItemValue string `protobuf:"bytes,14,opt,name=item_value,json=itemValue,proto3" json:"item_value,omitempty"`
+	// As in Attempt.
+	ErrorType     string `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	ErrorLocation string `protobuf:"bytes,21,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
+	// How long the attempt ran. Unset if it is no longer stored.
+	RunTime *durationpb.Duration `protobuf:"bytes,22,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
+	// As in Execution. Set only with with_summary.
+	TaskName      string `protobuf:"bytes,23,opt,name=task_name,json=taskName,proto3" json:"task_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1153,6 +1170,34 @@ func (x *Failure) GetItemValue() string {
 	return ""
 }
 
+func (x *Failure) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *Failure) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
+	}
+	return ""
+}
+
+func (x *Failure) GetRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.RunTime
+	}
+	return nil
+}
+
+func (x *Failure) GetTaskName() string {
+	if x != nil {
+		return x.TaskName
+	}
+	return ""
+}
+
 var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
@@ -1212,7 +1257,7 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12\x1c\n" +
 	"\trecurring\x18\a \x01(\bR\trecurring\x128\n" +
 	"\vjob_summary\x18\b \x01(\v2\x17.carillon.v1.JobSummaryR\n" +
-	"jobSummary\"\xb1\x02\n" +
+	"jobSummary\"\xed\x02\n" +
 	"\x13ListFailuresRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1222,14 +1267,15 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x06 \x01(\tR\tpageToken\x12:\n" +
 	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\x12+\n" +
-	"\fwith_summary\x18\b \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"\xe8\x01\n" +
+	"\fwith_summary\x18\b \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12:\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"\xe8\x01\n" +
 	"\x14ListFailuresResponse\x120\n" +
 	"\bfailures\x18\x01 \x03(\v2\x14.carillon.v1.FailureR\bfailures\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
 	"\n" +
 	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
 	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"searchedTo\"\xd5\x03\n" +
+	"searchedTo\"\xee\x04\n" +
 	"\aFailure\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -1247,7 +1293,12 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"jobSummary\x12\x12\n" +
 	"\x04step\x18\r \x01(\tR\x04step\x12\x1d\n" +
 	"\n" +
-	"item_value\x18\x0e \x01(\tR\titemValue*\x8c\x01\n" +
+	"item_value\x18\x0e \x01(\tR\titemValue\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\x124\n" +
+	"\brun_time\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12\x1b\n" +
+	"\ttask_name\x18\x17 \x01(\tR\btaskName*\x8c\x01\n" +
 	"\vWorkerState\x12\x1c\n" +
 	"\x18WORKER_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14WORKER_STATE_WAITING\x10\x01\x12\x15\n" +
@@ -1301,12 +1352,13 @@ var file_carillon_v1_activity_service_proto_goTypes = []any{
 	(*Explanation)(nil),              // 17: carillon.v1.Explanation
 	(*timestamppb.Timestamp)(nil),    // 18: google.protobuf.Timestamp
 	(*JobSummary)(nil),               // 19: carillon.v1.JobSummary
-	(Outcome)(0),                     // 20: carillon.v1.Outcome
-	(ExecutionState)(0),              // 21: carillon.v1.ExecutionState
-	(*GetUpcomingLoadRequest)(nil),   // 22: carillon.v1.GetUpcomingLoadRequest
-	(*GetThroughputRequest)(nil),     // 23: carillon.v1.GetThroughputRequest
-	(*GetUpcomingLoadResponse)(nil),  // 24: carillon.v1.GetUpcomingLoadResponse
-	(*GetThroughputResponse)(nil),    // 25: carillon.v1.GetThroughputResponse
+	(*ExecutionFilter)(nil),          // 20: carillon.v1.ExecutionFilter
+	(Outcome)(0),                     // 21: carillon.v1.Outcome
+	(ExecutionState)(0),              // 22: carillon.v1.ExecutionState
+	(*GetUpcomingLoadRequest)(nil),   // 23: carillon.v1.GetUpcomingLoadRequest
+	(*GetThroughputRequest)(nil),     // 24: carillon.v1.GetThroughputRequest
+	(*GetUpcomingLoadResponse)(nil),  // 25: carillon.v1.GetUpcomingLoadResponse
+	(*GetThroughputResponse)(nil),    // 26: carillon.v1.GetThroughputResponse
 }
 var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	14, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
@@ -1322,32 +1374,34 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	19, // 10: carillon.v1.UpcomingRun.job_summary:type_name -> carillon.v1.JobSummary
 	18, // 11: carillon.v1.ListFailuresRequest.since:type_name -> google.protobuf.Timestamp
 	18, // 12: carillon.v1.ListFailuresRequest.before:type_name -> google.protobuf.Timestamp
-	13, // 13: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
-	18, // 14: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
-	18, // 15: carillon.v1.ListFailuresResponse.searched_to:type_name -> google.protobuf.Timestamp
-	18, // 16: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
-	20, // 17: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
-	21, // 18: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
-	19, // 19: carillon.v1.Failure.job_summary:type_name -> carillon.v1.JobSummary
-	1,  // 20: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
-	3,  // 21: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
-	5,  // 22: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
-	8,  // 23: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
-	22, // 24: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
-	11, // 25: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	23, // 26: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	2,  // 27: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	4,  // 28: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
-	6,  // 29: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	9,  // 30: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	24, // 31: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
-	12, // 32: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	25, // 33: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	27, // [27:34] is the sub-list for method output_type
-	20, // [20:27] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	20, // 13: carillon.v1.ListFailuresRequest.where:type_name -> carillon.v1.ExecutionFilter
+	13, // 14: carillon.v1.ListFailuresResponse.failures:type_name -> carillon.v1.Failure
+	18, // 15: carillon.v1.ListFailuresResponse.known_from:type_name -> google.protobuf.Timestamp
+	18, // 16: carillon.v1.ListFailuresResponse.searched_to:type_name -> google.protobuf.Timestamp
+	18, // 17: carillon.v1.Failure.time:type_name -> google.protobuf.Timestamp
+	21, // 18: carillon.v1.Failure.outcome:type_name -> carillon.v1.Outcome
+	22, // 19: carillon.v1.Failure.state:type_name -> carillon.v1.ExecutionState
+	19, // 20: carillon.v1.Failure.job_summary:type_name -> carillon.v1.JobSummary
+	14, // 21: carillon.v1.Failure.run_time:type_name -> google.protobuf.Duration
+	1,  // 22: carillon.v1.ActivityService.WaitJob:input_type -> carillon.v1.WaitJobRequest
+	3,  // 23: carillon.v1.ActivityService.ExplainJob:input_type -> carillon.v1.ExplainJobRequest
+	5,  // 24: carillon.v1.ActivityService.ListWorkers:input_type -> carillon.v1.ListWorkersRequest
+	8,  // 25: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
+	23, // 26: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
+	11, // 27: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
+	24, // 28: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	2,  // 29: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	4,  // 30: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
+	6,  // 31: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	9,  // 32: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	25, // 33: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	12, // 34: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	26, // 35: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	29, // [29:36] is the sub-list for method output_type
+	22, // [22:29] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_activity_service_proto_init() }

@@ -124,6 +124,125 @@ func (x *RetryExecutionResponse) GetExecution() *Execution {
 	return nil
 }
 
+// RetryExecutionsRequest selects executions to retry now.
+type RetryExecutionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The executions. Required.
+	Where *ExecutionFilter `protobuf:"bytes,1,opt,name=where,proto3" json:"where,omitempty"`
+	// As in CancelExecutionsRequest.
+	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Only count the matching executions, in task.done_count.
+	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// As in CancelExecutionsRequest.
+	All           bool `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetryExecutionsRequest) Reset() {
+	*x = RetryExecutionsRequest{}
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryExecutionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryExecutionsRequest) ProtoMessage() {}
+
+func (x *RetryExecutionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryExecutionsRequest.ProtoReflect.Descriptor instead.
+func (*RetryExecutionsRequest) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RetryExecutionsRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
+	}
+	return nil
+}
+
+func (x *RetryExecutionsRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *RetryExecutionsRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *RetryExecutionsRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+// RetryExecutionsResponse reports the progress of the task.
+type RetryExecutionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in CancelExecutionsResponse.
+	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RetryExecutionsResponse) Reset() {
+	*x = RetryExecutionsResponse{}
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RetryExecutionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RetryExecutionsResponse) ProtoMessage() {}
+
+func (x *RetryExecutionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RetryExecutionsResponse.ProtoReflect.Descriptor instead.
+func (*RetryExecutionsResponse) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RetryExecutionsResponse) GetTask() *Task {
+	if x != nil {
+		return x.Task
+	}
+	return nil
+}
+
 // JobFilter selects jobs of one tenant, or their executions. Jobs that are created after the task has started never match.
 type JobFilter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -143,7 +262,7 @@ type JobFilter struct {
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -155,7 +274,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[2]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -168,7 +287,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *JobFilter) GetTenant() string {
@@ -209,7 +328,7 @@ func (x *JobFilter) GetAll() bool {
 // CancelExecutionsRequest selects executions to cancel.
 type CancelExecutionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The executions. Required.
+	// Selects the executions by their jobs. Exactly one of filter and where is required.
 	Filter *JobFilter `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
 	// The idempotency key of the operation, at most 128 bytes. Repeating it returns the progress of the first call instead of
 	// starting another task. Default: generated by the server and returned as task.id.
@@ -217,14 +336,20 @@ type CancelExecutionsRequest struct {
 	// Only count the matching executions, in task.done_count.
 	DryRun bool `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// A human-readable reason, which becomes each execution's error. At most 1,024 bytes.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Selects the unfinished executions that match when the task reaches them, or come to match while it runs. Those that are created after
+	// it has started never do. It cannot be combined with filter, so that a server that does not know it rejects the request instead of
+	// selecting more.
+	Where *ExecutionFilter `protobuf:"bytes,5,opt,name=where,proto3" json:"where,omitempty"`
+	// Select the whole tenant. Required if where has nothing but a tenant, so that an empty value cannot select everything.
+	All           bool `protobuf:"varint,6,opt,name=all,proto3" json:"all,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CancelExecutionsRequest) Reset() {
 	*x = CancelExecutionsRequest{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -236,7 +361,7 @@ func (x *CancelExecutionsRequest) String() string {
 func (*CancelExecutionsRequest) ProtoMessage() {}
 
 func (x *CancelExecutionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[3]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -249,7 +374,7 @@ func (x *CancelExecutionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionsRequest.ProtoReflect.Descriptor instead.
 func (*CancelExecutionsRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CancelExecutionsRequest) GetFilter() *JobFilter {
@@ -280,6 +405,20 @@ func (x *CancelExecutionsRequest) GetReason() string {
 	return ""
 }
 
+func (x *CancelExecutionsRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
+	}
+	return nil
+}
+
+func (x *CancelExecutionsRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
 // CancelExecutionsResponse reports the progress of the task.
 type CancelExecutionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -292,7 +431,7 @@ type CancelExecutionsResponse struct {
 
 func (x *CancelExecutionsResponse) Reset() {
 	*x = CancelExecutionsResponse{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +443,7 @@ func (x *CancelExecutionsResponse) String() string {
 func (*CancelExecutionsResponse) ProtoMessage() {}
 
 func (x *CancelExecutionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[4]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -317,7 +456,7 @@ func (x *CancelExecutionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelExecutionsResponse.ProtoReflect.Descriptor instead.
 func (*CancelExecutionsResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CancelExecutionsResponse) GetTask() *Task {
@@ -342,7 +481,7 @@ type DeleteJobsRequest struct {
 
 func (x *DeleteJobsRequest) Reset() {
 	*x = DeleteJobsRequest{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -354,7 +493,7 @@ func (x *DeleteJobsRequest) String() string {
 func (*DeleteJobsRequest) ProtoMessage() {}
 
 func (x *DeleteJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[5]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -367,7 +506,7 @@ func (x *DeleteJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobsRequest.ProtoReflect.Descriptor instead.
 func (*DeleteJobsRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeleteJobsRequest) GetFilter() *JobFilter {
@@ -402,7 +541,7 @@ type DeleteJobsResponse struct {
 
 func (x *DeleteJobsResponse) Reset() {
 	*x = DeleteJobsResponse{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +553,7 @@ func (x *DeleteJobsResponse) String() string {
 func (*DeleteJobsResponse) ProtoMessage() {}
 
 func (x *DeleteJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[6]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +566,7 @@ func (x *DeleteJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJobsResponse.ProtoReflect.Descriptor instead.
 func (*DeleteJobsResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeleteJobsResponse) GetTask() *Task {
@@ -457,14 +596,20 @@ type GroupDeadLettersRequest struct {
 	// Examine all of the tenant's dead letters instead of at most 20,000, or 32 MiB. This takes seconds for millions.
 	CountAll bool `protobuf:"varint,8,opt,name=count_all,json=countAll,proto3" json:"count_all,omitempty"`
 	// Only dead letters with this sequence key.
-	SequenceKey   string `protobuf:"bytes,9,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	SequenceKey string `protobuf:"bytes,9,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	// Selects failing executions: dead letters, and those that are still being retried. Set its state to DEAD for dead letters alone. It
+	// replaces tenant and the other filters of this request, which must then be empty, and it implies by_location.
+	Where *ExecutionFilter `protobuf:"bytes,10,opt,name=where,proto3" json:"where,omitempty"`
+	// Group by task, error type and error location. Failures without a location are grouped by task, type and pattern, and those with
+	// neither by reason and pattern, as without this field.
+	ByLocation    bool `protobuf:"varint,11,opt,name=by_location,json=byLocation,proto3" json:"by_location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GroupDeadLettersRequest) Reset() {
 	*x = GroupDeadLettersRequest{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +621,7 @@ func (x *GroupDeadLettersRequest) String() string {
 func (*GroupDeadLettersRequest) ProtoMessage() {}
 
 func (x *GroupDeadLettersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[7]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +634,7 @@ func (x *GroupDeadLettersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupDeadLettersRequest.ProtoReflect.Descriptor instead.
 func (*GroupDeadLettersRequest) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GroupDeadLettersRequest) GetTenant() string {
@@ -555,6 +700,20 @@ func (x *GroupDeadLettersRequest) GetSequenceKey() string {
 	return ""
 }
 
+func (x *GroupDeadLettersRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
+	}
+	return nil
+}
+
+func (x *GroupDeadLettersRequest) GetByLocation() bool {
+	if x != nil {
+		return x.ByLocation
+	}
+	return false
+}
+
 // GroupDeadLettersResponse lists the groups.
 type GroupDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -582,7 +741,7 @@ type GroupDeadLettersResponse struct {
 
 func (x *GroupDeadLettersResponse) Reset() {
 	*x = GroupDeadLettersResponse{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -594,7 +753,7 @@ func (x *GroupDeadLettersResponse) String() string {
 func (*GroupDeadLettersResponse) ProtoMessage() {}
 
 func (x *GroupDeadLettersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[8]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -607,7 +766,7 @@ func (x *GroupDeadLettersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupDeadLettersResponse.ProtoReflect.Descriptor instead.
 func (*GroupDeadLettersResponse) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GroupDeadLettersResponse) GetGroups() []*DeadLetterGroup {
@@ -659,20 +818,22 @@ func (x *GroupDeadLettersResponse) GetBlockedJobIds() []string {
 	return nil
 }
 
-// DeadLetterGroup is the dead letters that have the same reason and error pattern.
+// DeadLetterGroup is the failing executions that have the same cause.
 type DeadLetterGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The group's id: 16 hexadecimal digits that depend only on the reason and the pattern. Empty if redacted is set.
+	// The group's id: 16 hexadecimal digits that depend only on what the executions are grouped by. Every filter accepts the ids of both
+	// ways of grouping. Empty if redacted is set.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Why they are dead letters.
+	// Why they are dead letters. Executions that are still being retried count as FAILED.
 	Reason DeadReason `protobuf:"varint,2,opt,name=reason,proto3,enum=carillon.v1.DeadReason" json:"reason,omitempty"`
-	// The error, with "*" in place of each number, id and email address. Status codes, as in "HTTP 503", are kept.
+	// The error, with "*" in place of each number, id and email address. Status codes, as in "HTTP 503", are kept. In a group with an
+	// error_location, it is the pattern of last_error.
 	Pattern string `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
-	// The number of dead letters.
+	// The number of executions, including those of retrying_count.
 	Count uint64 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
-	// When the first one died.
+	// When the first one died. With by_location, when the first of their stored attempts failed in this way.
 	FirstTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=first_time,json=firstTime,proto3" json:"first_time,omitempty"`
-	// When the last one died.
+	// When the last one died or, if it is still being retried, failed.
 	LastTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_time,json=lastTime,proto3" json:"last_time,omitempty"`
 	// The id of the last one.
 	LastExecutionId string `protobuf:"bytes,7,opt,name=last_execution_id,json=lastExecutionId,proto3" json:"last_execution_id,omitempty"`
@@ -681,14 +842,21 @@ type DeadLetterGroup struct {
 	// Up to 10 of their queues, ordered by name.
 	Queues []string `protobuf:"bytes,9,rep,name=queues,proto3" json:"queues,omitempty"`
 	// Whether the caller may not read their errors, so that they are grouped by reason only.
-	Redacted      bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// The type and location that their errors have in common. Either may be empty. Set only with by_location.
+	ErrorType     string `protobuf:"bytes,11,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	ErrorLocation string `protobuf:"bytes,12,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
+	// Up to 10 of their tasks, ordered by name. A group with an error type or location has one. Empty if redacted is set.
+	Tasks []string `protobuf:"bytes,13,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	// How many of them are still being retried. The others are dead letters.
+	RetryingCount uint64 `protobuf:"varint,14,opt,name=retrying_count,json=retryingCount,proto3" json:"retrying_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeadLetterGroup) Reset() {
 	*x = DeadLetterGroup{}
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -700,7 +868,7 @@ func (x *DeadLetterGroup) String() string {
 func (*DeadLetterGroup) ProtoMessage() {}
 
 func (x *DeadLetterGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_backlog_service_proto_msgTypes[9]
+	mi := &file_carillon_v1_backlog_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -713,7 +881,7 @@ func (x *DeadLetterGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetterGroup.ProtoReflect.Descriptor instead.
 func (*DeadLetterGroup) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{9}
+	return file_carillon_v1_backlog_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DeadLetterGroup) GetId() string {
@@ -786,6 +954,34 @@ func (x *DeadLetterGroup) GetRedacted() bool {
 	return false
 }
 
+func (x *DeadLetterGroup) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *DeadLetterGroup) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
+	}
+	return ""
+}
+
+func (x *DeadLetterGroup) GetTasks() []string {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *DeadLetterGroup) GetRetryingCount() uint64 {
+	if x != nil {
+		return x.RetryingCount
+	}
+	return 0
+}
+
 var File_carillon_v1_backlog_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_backlog_service_proto_rawDesc = "" +
@@ -795,19 +991,29 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"N\n" +
 	"\x16RetryExecutionResponse\x124\n" +
-	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"~\n" +
+	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\x96\x01\n" +
+	"\x16RetryExecutionsRequest\x122\n" +
+	"\x05where\x18\x01 \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x10\n" +
+	"\x03all\x18\x04 \x01(\bR\x03all\"@\n" +
+	"\x17RetryExecutionsResponse\x12%\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"~\n" +
 	"\tJobFilter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x14\n" +
 	"\x05label\x18\x03 \x03(\tR\x05label\x12\x1b\n" +
 	"\tid_prefix\x18\x04 \x01(\tR\bidPrefix\x12\x10\n" +
-	"\x03all\x18\x05 \x01(\bR\x03all\"\x99\x01\n" +
+	"\x03all\x18\x05 \x01(\bR\x03all\"\xef\x01\n" +
 	"\x17CancelExecutionsRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.carillon.v1.JobFilterR\x06filter\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"A\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12:\n" +
+	"\x05where\x18\x05 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\x12\x18\n" +
+	"\x03all\x18\x06 \x01(\bB\x06ڙ*\x02\b\x05R\x03all\"A\n" +
 	"\x18CancelExecutionsResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"{\n" +
 	"\x11DeleteJobsRequest\x12.\n" +
@@ -816,7 +1022,7 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\";\n" +
 	"\x12DeleteJobsResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xd1\x02\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xb8\x03\n" +
 	"\x17GroupDeadLettersRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -827,7 +1033,11 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x14\n" +
 	"\x05group\x18\a \x01(\tR\x05group\x12\x1b\n" +
 	"\tcount_all\x18\b \x01(\bR\bcountAll\x12)\n" +
-	"\fsequence_key\x18\t \x01(\tB\x06ڙ*\x02\b\x04R\vsequenceKey\"\xb5\x02\n" +
+	"\fsequence_key\x18\t \x01(\tB\x06ڙ*\x02\b\x04R\vsequenceKey\x12:\n" +
+	"\x05where\x18\n" +
+	" \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\x12)\n" +
+	"\vby_location\x18\v \x01(\bB\bڙ*\x04\b\x05\x10\x01R\n" +
+	"byLocation\"\xb5\x02\n" +
 	"\x18GroupDeadLettersResponse\x124\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1c.carillon.v1.DeadLetterGroupR\x06groups\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x1e\n" +
@@ -838,7 +1048,7 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"deadBefore\x12#\n" +
 	"\rother_tenants\x18\x05 \x03(\tR\fotherTenants\x12#\n" +
 	"\rblocked_count\x18\x06 \x01(\x04R\fblockedCount\x12&\n" +
-	"\x0fblocked_job_ids\x18\a \x03(\tR\rblockedJobIds\"\xf5\x02\n" +
+	"\x0fblocked_job_ids\x18\a \x03(\tR\rblockedJobIds\"\xf8\x03\n" +
 	"\x0fDeadLetterGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12/\n" +
 	"\x06reason\x18\x02 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x18\n" +
@@ -852,9 +1062,17 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"last_error\x18\b \x01(\tR\tlastError\x12\x16\n" +
 	"\x06queues\x18\t \x03(\tR\x06queues\x12\x1a\n" +
 	"\bredacted\x18\n" +
-	" \x01(\bR\bredacted2\xd7\x05\n" +
+	" \x01(\bR\bredacted\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\v \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18\f \x01(\tR\rerrorLocation\x12\x14\n" +
+	"\x05tasks\x18\r \x03(\tR\x05tasks\x12%\n" +
+	"\x0eretrying_count\x18\x0e \x01(\x04R\rretryingCount2\x96\a\n" +
 	"\x0eBacklogService\x12\xa7\x01\n" +
-	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"Lڙ*\x19\b\x03\x10\f0\x018\x02Z\x0fidempotency_key\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\xc2\x01\n" +
+	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"Lڙ*\x19\b\x03\x10\f0\x018\x02Z\x0fidempotency_key\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\xbc\x01\n" +
+	"\x0fRetryExecutions\x12#.carillon.v1.RetryExecutionsRequest\x1a$.carillon.v1.RetryExecutionsResponse\"^ڙ*;\b\x05\x10\x04\x1a\fwhere.tenant\"\vwhere.queue*\n" +
+	"executions0\x018\x05Z\n" +
+	"request_id\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/executions:retry\x12\xc2\x01\n" +
 	"\x10CancelExecutions\x12$.carillon.v1.CancelExecutionsRequest\x1a%.carillon.v1.CancelExecutionsResponse\"aڙ*=\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\n" +
 	"executions0\x018\x02Z\n" +
 	"request_id\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/executions:cancel\x12\xa4\x01\n" +
@@ -875,49 +1093,58 @@ func file_carillon_v1_backlog_service_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_backlog_service_proto_rawDescData
 }
 
-var file_carillon_v1_backlog_service_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_carillon_v1_backlog_service_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_carillon_v1_backlog_service_proto_goTypes = []any{
 	(*RetryExecutionRequest)(nil),    // 0: carillon.v1.RetryExecutionRequest
 	(*RetryExecutionResponse)(nil),   // 1: carillon.v1.RetryExecutionResponse
-	(*JobFilter)(nil),                // 2: carillon.v1.JobFilter
-	(*CancelExecutionsRequest)(nil),  // 3: carillon.v1.CancelExecutionsRequest
-	(*CancelExecutionsResponse)(nil), // 4: carillon.v1.CancelExecutionsResponse
-	(*DeleteJobsRequest)(nil),        // 5: carillon.v1.DeleteJobsRequest
-	(*DeleteJobsResponse)(nil),       // 6: carillon.v1.DeleteJobsResponse
-	(*GroupDeadLettersRequest)(nil),  // 7: carillon.v1.GroupDeadLettersRequest
-	(*GroupDeadLettersResponse)(nil), // 8: carillon.v1.GroupDeadLettersResponse
-	(*DeadLetterGroup)(nil),          // 9: carillon.v1.DeadLetterGroup
-	(*Execution)(nil),                // 10: carillon.v1.Execution
-	(*Task)(nil),                     // 11: carillon.v1.Task
-	(*timestamppb.Timestamp)(nil),    // 12: google.protobuf.Timestamp
-	(DeadReason)(0),                  // 13: carillon.v1.DeadReason
+	(*RetryExecutionsRequest)(nil),   // 2: carillon.v1.RetryExecutionsRequest
+	(*RetryExecutionsResponse)(nil),  // 3: carillon.v1.RetryExecutionsResponse
+	(*JobFilter)(nil),                // 4: carillon.v1.JobFilter
+	(*CancelExecutionsRequest)(nil),  // 5: carillon.v1.CancelExecutionsRequest
+	(*CancelExecutionsResponse)(nil), // 6: carillon.v1.CancelExecutionsResponse
+	(*DeleteJobsRequest)(nil),        // 7: carillon.v1.DeleteJobsRequest
+	(*DeleteJobsResponse)(nil),       // 8: carillon.v1.DeleteJobsResponse
+	(*GroupDeadLettersRequest)(nil),  // 9: carillon.v1.GroupDeadLettersRequest
+	(*GroupDeadLettersResponse)(nil), // 10: carillon.v1.GroupDeadLettersResponse
+	(*DeadLetterGroup)(nil),          // 11: carillon.v1.DeadLetterGroup
+	(*Execution)(nil),                // 12: carillon.v1.Execution
+	(*ExecutionFilter)(nil),          // 13: carillon.v1.ExecutionFilter
+	(*Task)(nil),                     // 14: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil),    // 15: google.protobuf.Timestamp
+	(DeadReason)(0),                  // 16: carillon.v1.DeadReason
 }
 var file_carillon_v1_backlog_service_proto_depIdxs = []int32{
-	10, // 0: carillon.v1.RetryExecutionResponse.execution:type_name -> carillon.v1.Execution
-	2,  // 1: carillon.v1.CancelExecutionsRequest.filter:type_name -> carillon.v1.JobFilter
-	11, // 2: carillon.v1.CancelExecutionsResponse.task:type_name -> carillon.v1.Task
-	2,  // 3: carillon.v1.DeleteJobsRequest.filter:type_name -> carillon.v1.JobFilter
-	11, // 4: carillon.v1.DeleteJobsResponse.task:type_name -> carillon.v1.Task
-	12, // 5: carillon.v1.GroupDeadLettersRequest.dead_before:type_name -> google.protobuf.Timestamp
-	13, // 6: carillon.v1.GroupDeadLettersRequest.reason:type_name -> carillon.v1.DeadReason
-	9,  // 7: carillon.v1.GroupDeadLettersResponse.groups:type_name -> carillon.v1.DeadLetterGroup
-	12, // 8: carillon.v1.GroupDeadLettersResponse.dead_before:type_name -> google.protobuf.Timestamp
-	13, // 9: carillon.v1.DeadLetterGroup.reason:type_name -> carillon.v1.DeadReason
-	12, // 10: carillon.v1.DeadLetterGroup.first_time:type_name -> google.protobuf.Timestamp
-	12, // 11: carillon.v1.DeadLetterGroup.last_time:type_name -> google.protobuf.Timestamp
-	0,  // 12: carillon.v1.BacklogService.RetryExecution:input_type -> carillon.v1.RetryExecutionRequest
-	3,  // 13: carillon.v1.BacklogService.CancelExecutions:input_type -> carillon.v1.CancelExecutionsRequest
-	5,  // 14: carillon.v1.BacklogService.DeleteJobs:input_type -> carillon.v1.DeleteJobsRequest
-	7,  // 15: carillon.v1.BacklogService.GroupDeadLetters:input_type -> carillon.v1.GroupDeadLettersRequest
-	1,  // 16: carillon.v1.BacklogService.RetryExecution:output_type -> carillon.v1.RetryExecutionResponse
-	4,  // 17: carillon.v1.BacklogService.CancelExecutions:output_type -> carillon.v1.CancelExecutionsResponse
-	6,  // 18: carillon.v1.BacklogService.DeleteJobs:output_type -> carillon.v1.DeleteJobsResponse
-	8,  // 19: carillon.v1.BacklogService.GroupDeadLetters:output_type -> carillon.v1.GroupDeadLettersResponse
-	16, // [16:20] is the sub-list for method output_type
-	12, // [12:16] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	12, // 0: carillon.v1.RetryExecutionResponse.execution:type_name -> carillon.v1.Execution
+	13, // 1: carillon.v1.RetryExecutionsRequest.where:type_name -> carillon.v1.ExecutionFilter
+	14, // 2: carillon.v1.RetryExecutionsResponse.task:type_name -> carillon.v1.Task
+	4,  // 3: carillon.v1.CancelExecutionsRequest.filter:type_name -> carillon.v1.JobFilter
+	13, // 4: carillon.v1.CancelExecutionsRequest.where:type_name -> carillon.v1.ExecutionFilter
+	14, // 5: carillon.v1.CancelExecutionsResponse.task:type_name -> carillon.v1.Task
+	4,  // 6: carillon.v1.DeleteJobsRequest.filter:type_name -> carillon.v1.JobFilter
+	14, // 7: carillon.v1.DeleteJobsResponse.task:type_name -> carillon.v1.Task
+	15, // 8: carillon.v1.GroupDeadLettersRequest.dead_before:type_name -> google.protobuf.Timestamp
+	16, // 9: carillon.v1.GroupDeadLettersRequest.reason:type_name -> carillon.v1.DeadReason
+	13, // 10: carillon.v1.GroupDeadLettersRequest.where:type_name -> carillon.v1.ExecutionFilter
+	11, // 11: carillon.v1.GroupDeadLettersResponse.groups:type_name -> carillon.v1.DeadLetterGroup
+	15, // 12: carillon.v1.GroupDeadLettersResponse.dead_before:type_name -> google.protobuf.Timestamp
+	16, // 13: carillon.v1.DeadLetterGroup.reason:type_name -> carillon.v1.DeadReason
+	15, // 14: carillon.v1.DeadLetterGroup.first_time:type_name -> google.protobuf.Timestamp
+	15, // 15: carillon.v1.DeadLetterGroup.last_time:type_name -> google.protobuf.Timestamp
+	0,  // 16: carillon.v1.BacklogService.RetryExecution:input_type -> carillon.v1.RetryExecutionRequest
+	2,  // 17: carillon.v1.BacklogService.RetryExecutions:input_type -> carillon.v1.RetryExecutionsRequest
+	5,  // 18: carillon.v1.BacklogService.CancelExecutions:input_type -> carillon.v1.CancelExecutionsRequest
+	7,  // 19: carillon.v1.BacklogService.DeleteJobs:input_type -> carillon.v1.DeleteJobsRequest
+	9,  // 20: carillon.v1.BacklogService.GroupDeadLetters:input_type -> carillon.v1.GroupDeadLettersRequest
+	1,  // 21: carillon.v1.BacklogService.RetryExecution:output_type -> carillon.v1.RetryExecutionResponse
+	3,  // 22: carillon.v1.BacklogService.RetryExecutions:output_type -> carillon.v1.RetryExecutionsResponse
+	6,  // 23: carillon.v1.BacklogService.CancelExecutions:output_type -> carillon.v1.CancelExecutionsResponse
+	8,  // 24: carillon.v1.BacklogService.DeleteJobs:output_type -> carillon.v1.DeleteJobsResponse
+	10, // 25: carillon.v1.BacklogService.GroupDeadLetters:output_type -> carillon.v1.GroupDeadLettersResponse
+	21, // [21:26] is the sub-list for method output_type
+	16, // [16:21] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_backlog_service_proto_init() }
@@ -933,7 +1160,7 @@ func file_carillon_v1_backlog_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_backlog_service_proto_rawDesc), len(file_carillon_v1_backlog_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

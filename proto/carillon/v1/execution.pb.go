@@ -502,7 +502,11 @@ type Attempt struct {
 	// The error message that the worker reported.
 	Error string `protobuf:"bytes,7,opt,name=error,proto3" json:"error,omitempty"`
 	// How long after the execution was due (its nominal time plus any spread) the attempt started. Never negative.
-	Lateness      *durationpb.Duration `protobuf:"bytes,8,opt,name=lateness,proto3" json:"lateness,omitempty"`
+	Lateness *durationpb.Duration `protobuf:"bytes,8,opt,name=lateness,proto3" json:"lateness,omitempty"`
+	// The class or type of the error, if the worker reported it. It is redacted like error.
+	ErrorType string `protobuf:"bytes,9,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	// The file and line of the error, if the worker reported them. It is redacted like error.
+	ErrorLocation string `protobuf:"bytes,10,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +595,20 @@ func (x *Attempt) GetLateness() *durationpb.Duration {
 		return x.Lateness
 	}
 	return nil
+}
+
+func (x *Attempt) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *Attempt) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
+	}
+	return ""
 }
 
 // Execution is the single run of one occurrence of a job, including all of its attempts.
@@ -709,7 +727,12 @@ type Execution struct {
 	// For a child job, the id of the execution that started it.
 	ParentId string `protobuf:"bytes,61,opt,name=parent_id,json=parentId,proto3" json:"parent_id,omitempty"`
 	// For a child job, the name of its entry in the parent's journal.
-	ChildName     string `protobuf:"bytes,62,opt,name=child_name,json=childName,proto3" json:"child_name,omitempty"`
+	ChildName string `protobuf:"bytes,62,opt,name=child_name,json=childName,proto3" json:"child_name,omitempty"`
+	// For a failing execution (see ExecutionFilter.failing), the error_type and error_location of the attempt that failed last.
+	ErrorType     string `protobuf:"bytes,80,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	ErrorLocation string `protobuf:"bytes,81,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
+	// The name of its task, as in ExecutionFilter.task. Set only with with_summary, and redacted like job_summary.
+	TaskName      string `protobuf:"bytes,82,opt,name=task_name,json=taskName,proto3" json:"task_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1122,6 +1145,222 @@ func (x *Execution) GetChildName() string {
 	return ""
 }
 
+func (x *Execution) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *Execution) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
+	}
+	return ""
+}
+
+func (x *Execution) GetTaskName() string {
+	if x != nil {
+		return x.TaskName
+	}
+	return ""
+}
+
+// ExecutionFilter selects executions of one tenant. It has the same meaning in every call that lists, groups, cancels, retries, requeues
+// or purges executions, where it is the field "where". An execution must match every field that is set. handler, error_contains and group
+// need permission to read payloads. So does task, except that a read without it can select the tasks that are named after their jobs.
+type ExecutionFilter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The tenant. Default: "default".
+	Tenant string `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Only executions in this queue.
+	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Only executions of this job.
+	JobId string `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	// Only executions of jobs whose id has this prefix. At most 128 characters.
+	IdPrefix string `protobuf:"bytes,4,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
+	// Only executions of the task with this name: the header "handler", or else the step's name, the job's command, the id of a recurring
+	// job or "(unnamed)". A workflow run that is a dead letter also matches the task of its first failed step. At most 4,096 bytes.
+	Task string `protobuf:"bytes,5,opt,name=task,proto3" json:"task,omitempty"`
+	// Only executions whose header "handler" has this value. At most 4,096 bytes.
+	Handler string `protobuf:"bytes,6,opt,name=handler,proto3" json:"handler,omitempty"`
+	// Only executions whose job now has all of these labels, each "key=value", or "key" for any value. At most 16.
+	Label []string `protobuf:"bytes,7,rep,name=label,proto3" json:"label,omitempty"`
+	// Only executions in one of these states. At most 16.
+	State []ExecutionState `protobuf:"varint,8,rep,packed,name=state,proto3,enum=carillon.v1.ExecutionState" json:"state,omitempty"`
+	// Only executions of this kind. Finished workflow steps are listed only if it is STEP.
+	Kind ExecutionKind `protobuf:"varint,9,opt,name=kind,proto3,enum=carillon.v1.ExecutionKind" json:"kind,omitempty"`
+	// If true, only executions that have a suspension. If false, only those that have none.
+	Suspended *bool `protobuf:"varint,10,opt,name=suspended,proto3,oneof" json:"suspended,omitempty"`
+	// Only dead letters, and unfinished executions whose last attempt failed, timed out or was lost. Those may be waiting for their retry,
+	// ready, or running again.
+	Failing bool `protobuf:"varint,11,opt,name=failing,proto3" json:"failing,omitempty"`
+	// Only dead letters with this reason.
+	DeadReason DeadReason `protobuf:"varint,12,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.v1.DeadReason" json:"dead_reason,omitempty"`
+	// Only executions whose error contains this text. At most 1,024 bytes.
+	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
+	// Only failing executions in the group with this id; see GroupDeadLetters.
+	Group string `protobuf:"bytes,14,opt,name=group,proto3" json:"group,omitempty"`
+	// Only executions of jobs with this sequence key.
+	SequenceKey string `protobuf:"bytes,15,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	// Only executions that finished at or after this time. Unfinished executions match only if state, suspended, failing or group asks for
+	// them. Their time is the end of their last attempt or, before the first, their nominal time.
+	Since *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=since,proto3" json:"since,omitempty"`
+	// Only executions whose time, as in since, is before this one.
+	Before        *timestamppb.Timestamp `protobuf:"bytes,17,opt,name=before,proto3" json:"before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecutionFilter) Reset() {
+	*x = ExecutionFilter{}
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecutionFilter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecutionFilter) ProtoMessage() {}
+
+func (x *ExecutionFilter) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecutionFilter.ProtoReflect.Descriptor instead.
+func (*ExecutionFilter) Descriptor() ([]byte, []int) {
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExecutionFilter) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetIdPrefix() string {
+	if x != nil {
+		return x.IdPrefix
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetLabel() []string {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *ExecutionFilter) GetState() []ExecutionState {
+	if x != nil {
+		return x.State
+	}
+	return nil
+}
+
+func (x *ExecutionFilter) GetKind() ExecutionKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ExecutionKind_EXECUTION_KIND_UNSPECIFIED
+}
+
+func (x *ExecutionFilter) GetSuspended() bool {
+	if x != nil && x.Suspended != nil {
+		return *x.Suspended
+	}
+	return false
+}
+
+func (x *ExecutionFilter) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
+func (x *ExecutionFilter) GetDeadReason() DeadReason {
+	if x != nil {
+		return x.DeadReason
+	}
+	return DeadReason_DEAD_REASON_UNSPECIFIED
+}
+
+func (x *ExecutionFilter) GetErrorContains() string {
+	if x != nil {
+		return x.ErrorContains
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
+func (x *ExecutionFilter) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *ExecutionFilter) GetBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
 // Suspension says what a handler waits for. If it has neither signals nor children, the handler sleeps.
 type Suspension struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1143,7 +1382,7 @@ type Suspension struct {
 
 func (x *Suspension) Reset() {
 	*x = Suspension{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1394,7 @@ func (x *Suspension) String() string {
 func (*Suspension) ProtoMessage() {}
 
 func (x *Suspension) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[2]
+	mi := &file_carillon_v1_execution_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1407,7 @@ func (x *Suspension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
 func (*Suspension) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{2}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Suspension) GetName() string {
@@ -1237,7 +1476,7 @@ type JobSummary struct {
 
 func (x *JobSummary) Reset() {
 	*x = JobSummary{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1488,7 @@ func (x *JobSummary) String() string {
 func (*JobSummary) ProtoMessage() {}
 
 func (x *JobSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[3]
+	mi := &file_carillon_v1_execution_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1501,7 @@ func (x *JobSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSummary.ProtoReflect.Descriptor instead.
 func (*JobSummary) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{3}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *JobSummary) GetName() string {
@@ -1343,7 +1582,7 @@ type LogLine struct {
 
 func (x *LogLine) Reset() {
 	*x = LogLine{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1355,7 +1594,7 @@ func (x *LogLine) String() string {
 func (*LogLine) ProtoMessage() {}
 
 func (x *LogLine) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[4]
+	mi := &file_carillon_v1_execution_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1368,7 +1607,7 @@ func (x *LogLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogLine.ProtoReflect.Descriptor instead.
 func (*LogLine) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{4}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *LogLine) GetNumber() uint64 {
@@ -1458,7 +1697,7 @@ type Requeue struct {
 
 func (x *Requeue) Reset() {
 	*x = Requeue{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1709,7 @@ func (x *Requeue) String() string {
 func (*Requeue) ProtoMessage() {}
 
 func (x *Requeue) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[5]
+	mi := &file_carillon_v1_execution_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1722,7 @@ func (x *Requeue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requeue.ProtoReflect.Descriptor instead.
 func (*Requeue) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{5}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Requeue) GetTime() *timestamppb.Timestamp {
@@ -1591,7 +1830,7 @@ type RangeVerdict struct {
 
 func (x *RangeVerdict) Reset() {
 	*x = RangeVerdict{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1842,7 @@ func (x *RangeVerdict) String() string {
 func (*RangeVerdict) ProtoMessage() {}
 
 func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[6]
+	mi := &file_carillon_v1_execution_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1855,7 @@ func (x *RangeVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeVerdict.ProtoReflect.Descriptor instead.
 func (*RangeVerdict) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{6}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RangeVerdict) GetFrom() *timestamppb.Timestamp {
@@ -1690,7 +1929,7 @@ type LateAttempt struct {
 
 func (x *LateAttempt) Reset() {
 	*x = LateAttempt{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1702,7 +1941,7 @@ func (x *LateAttempt) String() string {
 func (*LateAttempt) ProtoMessage() {}
 
 func (x *LateAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[7]
+	mi := &file_carillon_v1_execution_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1715,7 +1954,7 @@ func (x *LateAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateAttempt.ProtoReflect.Descriptor instead.
 func (*LateAttempt) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{7}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LateAttempt) GetExecutionId() string {
@@ -1783,7 +2022,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_carillon_v1_execution_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1795,7 +2034,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_execution_proto_msgTypes[8]
+	mi := &file_carillon_v1_execution_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1808,7 +2047,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{8}
+	return file_carillon_v1_execution_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Task) GetId() string {
@@ -1864,7 +2103,7 @@ var File_carillon_v1_execution_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x02\n" +
+	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x95\x03\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12%\n" +
 	"\x0efencing_number\x18\x02 \x01(\x04R\rfencingNumber\x12\x16\n" +
@@ -1874,7 +2113,11 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\bend_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12.\n" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x125\n" +
-	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\"\xec\x10\n" +
+	"\blateness\x18\b \x01(\v2\x19.google.protobuf.DurationR\blateness\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\t \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18\n" +
+	" \x01(\tR\rerrorLocation\"\xcf\x11\n" +
 	"\tExecution\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x16\n" +
@@ -1946,12 +2189,38 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"suspension\x12\x1b\n" +
 	"\tparent_id\x18= \x01(\tR\bparentId\x12\x1d\n" +
 	"\n" +
-	"child_name\x18> \x01(\tR\tchildNameB\x0f\n" +
+	"child_name\x18> \x01(\tR\tchildName\x12\x1d\n" +
+	"\n" +
+	"error_type\x18P \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18Q \x01(\tR\rerrorLocation\x12\x1b\n" +
+	"\ttask_name\x18R \x01(\tR\btaskNameB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_jsonB\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_jsonB\a\n" +
-	"\x05_item\"\xc3\x01\n" +
+	"\x05_item\"\xe5\x04\n" +
+	"\x0fExecutionFilter\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
+	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x1b\n" +
+	"\tid_prefix\x18\x04 \x01(\tR\bidPrefix\x12\x12\n" +
+	"\x04task\x18\x05 \x01(\tR\x04task\x12\x18\n" +
+	"\ahandler\x18\x06 \x01(\tR\ahandler\x12\x14\n" +
+	"\x05label\x18\a \x03(\tR\x05label\x121\n" +
+	"\x05state\x18\b \x03(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12.\n" +
+	"\x04kind\x18\t \x01(\x0e2\x1a.carillon.v1.ExecutionKindR\x04kind\x12!\n" +
+	"\tsuspended\x18\n" +
+	" \x01(\bH\x00R\tsuspended\x88\x01\x01\x12\x18\n" +
+	"\afailing\x18\v \x01(\bR\afailing\x128\n" +
+	"\vdead_reason\x18\f \x01(\x0e2\x17.carillon.v1.DeadReasonR\n" +
+	"deadReason\x12%\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12\x14\n" +
+	"\x05group\x18\x0e \x01(\tR\x05group\x12!\n" +
+	"\fsequence_key\x18\x0f \x01(\tR\vsequenceKey\x120\n" +
+	"\x05since\x18\x10 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x122\n" +
+	"\x06before\x18\x11 \x01(\v2\x1a.google.protobuf.TimestampR\x06beforeB\f\n" +
+	"\n" +
+	"_suspended\"\xc3\x01\n" +
 	"\n" +
 	"Suspension\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
@@ -2088,7 +2357,7 @@ func file_carillon_v1_execution_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_execution_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_carillon_v1_execution_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_carillon_v1_execution_proto_goTypes = []any{
 	(ExecutionKind)(0),            // 0: carillon.v1.ExecutionKind
 	(ExecutionState)(0),           // 1: carillon.v1.ExecutionState
@@ -2099,53 +2368,59 @@ var file_carillon_v1_execution_proto_goTypes = []any{
 	(PayloadFormat)(0),            // 6: carillon.v1.PayloadFormat
 	(*Attempt)(nil),               // 7: carillon.v1.Attempt
 	(*Execution)(nil),             // 8: carillon.v1.Execution
-	(*Suspension)(nil),            // 9: carillon.v1.Suspension
-	(*JobSummary)(nil),            // 10: carillon.v1.JobSummary
-	(*LogLine)(nil),               // 11: carillon.v1.LogLine
-	(*Requeue)(nil),               // 12: carillon.v1.Requeue
-	(*RangeVerdict)(nil),          // 13: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),           // 14: carillon.v1.LateAttempt
-	(*Task)(nil),                  // 15: carillon.v1.Task
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*ExecutionFilter)(nil),       // 9: carillon.v1.ExecutionFilter
+	(*Suspension)(nil),            // 10: carillon.v1.Suspension
+	(*JobSummary)(nil),            // 11: carillon.v1.JobSummary
+	(*LogLine)(nil),               // 12: carillon.v1.LogLine
+	(*Requeue)(nil),               // 13: carillon.v1.Requeue
+	(*RangeVerdict)(nil),          // 14: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),           // 15: carillon.v1.LateAttempt
+	(*Task)(nil),                  // 16: carillon.v1.Task
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
 }
 var file_carillon_v1_execution_proto_depIdxs = []int32{
-	16, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
-	16, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
+	17, // 0: carillon.v1.Attempt.start_time:type_name -> google.protobuf.Timestamp
+	17, // 1: carillon.v1.Attempt.end_time:type_name -> google.protobuf.Timestamp
 	3,  // 2: carillon.v1.Attempt.outcome:type_name -> carillon.v1.Outcome
-	17, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
+	18, // 3: carillon.v1.Attempt.lateness:type_name -> google.protobuf.Duration
 	0,  // 4: carillon.v1.Execution.kind:type_name -> carillon.v1.ExecutionKind
-	16, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
+	17, // 5: carillon.v1.Execution.nominal_time:type_name -> google.protobuf.Timestamp
 	1,  // 6: carillon.v1.Execution.state:type_name -> carillon.v1.ExecutionState
 	7,  // 7: carillon.v1.Execution.attempts:type_name -> carillon.v1.Attempt
-	16, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
-	16, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
-	17, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
-	16, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
-	16, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
-	16, // 13: carillon.v1.Execution.cleanup_deadline:type_name -> google.protobuf.Timestamp
+	17, // 8: carillon.v1.Execution.start_time:type_name -> google.protobuf.Timestamp
+	17, // 9: carillon.v1.Execution.finish_time:type_name -> google.protobuf.Timestamp
+	18, // 10: carillon.v1.Execution.lateness:type_name -> google.protobuf.Duration
+	17, // 11: carillon.v1.Execution.next_time:type_name -> google.protobuf.Timestamp
+	17, // 12: carillon.v1.Execution.deadline:type_name -> google.protobuf.Timestamp
+	17, // 13: carillon.v1.Execution.cleanup_deadline:type_name -> google.protobuf.Timestamp
 	2,  // 14: carillon.v1.Execution.dead_reason:type_name -> carillon.v1.DeadReason
-	12, // 15: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
-	16, // 16: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
-	10, // 17: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
-	9,  // 18: carillon.v1.Execution.suspension:type_name -> carillon.v1.Suspension
-	16, // 19: carillon.v1.Suspension.deadline:type_name -> google.protobuf.Timestamp
-	16, // 20: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
-	4,  // 21: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
-	5,  // 22: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
-	16, // 23: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
-	16, // 24: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
-	16, // 25: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
-	16, // 26: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
-	3,  // 27: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
-	16, // 28: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
-	16, // 29: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
-	16, // 30: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	13, // 15: carillon.v1.Execution.requeues:type_name -> carillon.v1.Requeue
+	17, // 16: carillon.v1.Execution.attempt_deadline:type_name -> google.protobuf.Timestamp
+	11, // 17: carillon.v1.Execution.job_summary:type_name -> carillon.v1.JobSummary
+	10, // 18: carillon.v1.Execution.suspension:type_name -> carillon.v1.Suspension
+	1,  // 19: carillon.v1.ExecutionFilter.state:type_name -> carillon.v1.ExecutionState
+	0,  // 20: carillon.v1.ExecutionFilter.kind:type_name -> carillon.v1.ExecutionKind
+	2,  // 21: carillon.v1.ExecutionFilter.dead_reason:type_name -> carillon.v1.DeadReason
+	17, // 22: carillon.v1.ExecutionFilter.since:type_name -> google.protobuf.Timestamp
+	17, // 23: carillon.v1.ExecutionFilter.before:type_name -> google.protobuf.Timestamp
+	17, // 24: carillon.v1.Suspension.deadline:type_name -> google.protobuf.Timestamp
+	17, // 25: carillon.v1.LogLine.time:type_name -> google.protobuf.Timestamp
+	4,  // 26: carillon.v1.LogLine.level:type_name -> carillon.v1.LogLevel
+	5,  // 27: carillon.v1.LogLine.stream:type_name -> carillon.v1.LogStream
+	17, // 28: carillon.v1.Requeue.time:type_name -> google.protobuf.Timestamp
+	17, // 29: carillon.v1.RangeVerdict.from:type_name -> google.protobuf.Timestamp
+	17, // 30: carillon.v1.RangeVerdict.to:type_name -> google.protobuf.Timestamp
+	17, // 31: carillon.v1.RangeVerdict.record_time:type_name -> google.protobuf.Timestamp
+	3,  // 32: carillon.v1.LateAttempt.outcome:type_name -> carillon.v1.Outcome
+	17, // 33: carillon.v1.LateAttempt.record_time:type_name -> google.protobuf.Timestamp
+	17, // 34: carillon.v1.Task.create_time:type_name -> google.protobuf.Timestamp
+	17, // 35: carillon.v1.Task.update_time:type_name -> google.protobuf.Timestamp
+	36, // [36:36] is the sub-list for method output_type
+	36, // [36:36] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_proto_init() }
@@ -2155,13 +2430,14 @@ func file_carillon_v1_execution_proto_init() {
 	}
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_execution_proto_msgTypes[1].OneofWrappers = []any{}
+	file_carillon_v1_execution_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_execution_proto_rawDesc), len(file_carillon_v1_execution_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

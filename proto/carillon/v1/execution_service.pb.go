@@ -610,7 +610,9 @@ type ListExecutionsRequest struct {
 	// Include job_summary and item_value.
 	WithSummary bool `protobuf:"varint,26,opt,name=with_summary,json=withSummary,proto3" json:"with_summary,omitempty"`
 	// If true, only executions that have a suspension. If false, only those that have none.
-	Suspended     *bool `protobuf:"varint,27,opt,name=suspended,proto3,oneof" json:"suspended,omitempty"`
+	Suspended *bool `protobuf:"varint,27,opt,name=suspended,proto3,oneof" json:"suspended,omitempty"`
+	// Selects the executions. It replaces tenant and the other filters of this request, which must then be empty.
+	Where         *ExecutionFilter `protobuf:"bytes,30,opt,name=where,proto3" json:"where,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -804,6 +806,13 @@ func (x *ListExecutionsRequest) GetSuspended() bool {
 		return *x.Suspended
 	}
 	return false
+}
+
+func (x *ListExecutionsRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
+	}
+	return nil
 }
 
 // ListExecutionsResponse is one page of executions.
@@ -1203,7 +1212,7 @@ func (x *DeadLetterSequenceFilter) GetGroupId() string {
 	return ""
 }
 
-// RequeueDeadLettersRequest names dead letters by exactly one of execution_ids, filter, group and sequence.
+// RequeueDeadLettersRequest names dead letters by exactly one of execution_ids, where, filter, group and sequence.
 type RequeueDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 execution ids. Duplicates are ignored.
@@ -1241,7 +1250,10 @@ type RequeueDeadLettersRequest struct {
 	RepeatSteps []string `protobuf:"bytes,12,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
 	// Up to 100 names to remove from each execution's journal, so that these durable steps run again. A wait takes the signal that it
 	// received with it. A dead letter is refused if it lacks one of the names, or if one is a child that has not ended.
-	Forget        []string `protobuf:"bytes,13,rep,name=forget,proto3" json:"forget,omitempty"`
+	Forget []string `protobuf:"bytes,13,rep,name=forget,proto3" json:"forget,omitempty"`
+	// Selects the dead letters that match. An empty filter selects all of those in the tenant "default". It cannot be combined with
+	// another selection, so that a server that does not know it rejects the request instead of selecting more.
+	Where         *ExecutionFilter `protobuf:"bytes,20,opt,name=where,proto3" json:"where,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1374,6 +1386,13 @@ func (x *RequeueDeadLettersRequest) GetForget() []string {
 	return nil
 }
 
+func (x *RequeueDeadLettersRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
+	}
+	return nil
+}
+
 // RequeueDeadLettersResponse reports the progress of the requeue.
 type RequeueDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1430,7 +1449,7 @@ func (x *RequeueDeadLettersResponse) GetWarnings() []*Warning {
 	return nil
 }
 
-// PurgeDeadLettersRequest names dead letters by exactly one of execution_ids, filter, group and sequence.
+// PurgeDeadLettersRequest names dead letters by exactly one of execution_ids, where, filter, group and sequence.
 type PurgeDeadLettersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1,000 execution ids. Duplicates are ignored.
@@ -1444,7 +1463,10 @@ type PurgeDeadLettersRequest struct {
 	// As in RequeueDeadLettersRequest.
 	Group *DeadLetterGroupFilter `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
 	// As in RequeueDeadLettersRequest.
-	Sequence      *DeadLetterSequenceFilter `protobuf:"bytes,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Sequence *DeadLetterSequenceFilter `protobuf:"bytes,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// Selects the dead letters that match. An empty filter selects all of those in the tenant "default". It cannot be combined with
+	// another selection, so that a server that does not know it rejects the request instead of selecting more.
+	Where         *ExecutionFilter `protobuf:"bytes,20,opt,name=where,proto3" json:"where,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1517,6 +1539,13 @@ func (x *PurgeDeadLettersRequest) GetGroup() *DeadLetterGroupFilter {
 func (x *PurgeDeadLettersRequest) GetSequence() *DeadLetterSequenceFilter {
 	if x != nil {
 		return x.Sequence
+	}
+	return nil
+}
+
+func (x *PurgeDeadLettersRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
 	}
 	return nil
 }
@@ -1625,7 +1654,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x03 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xa8\b\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xe4\b\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
@@ -1654,7 +1683,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\ahandler\x18\x14 \x01(\tB\x06ڙ*\x02\b\x03R\ahandler\x12)\n" +
 	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirst\x12+\n" +
 	"\fwith_summary\x18\x1a \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12)\n" +
-	"\tsuspended\x18\x1b \x01(\bB\x06ڙ*\x02\b\x04H\x00R\tsuspended\x88\x01\x01B\f\n" +
+	"\tsuspended\x18\x1b \x01(\bB\x06ڙ*\x02\b\x04H\x00R\tsuspended\x88\x01\x01\x12:\n" +
+	"\x05where\x18\x1e \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05whereB\f\n" +
 	"\n" +
 	"_suspendedJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
 	"\x16ListExecutionsResponse\x126\n" +
@@ -1686,7 +1716,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x18DeadLetterSequenceFilter\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x19\n" +
-	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\xd0\x05\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\x8c\x06\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12I\n" +
@@ -1703,7 +1733,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12<\n" +
 	"\x16use_current_definition\x18\v \x01(\bB\x06ڙ*\x02\b\x04R\x14useCurrentDefinition\x12)\n" +
 	"\frepeat_steps\x18\f \x03(\tB\x06ڙ*\x02\b\x04R\vrepeatSteps\x12\x1e\n" +
-	"\x06forget\x18\r \x03(\tB\x06ڙ*\x02\b\x04R\x06forgetB\n" +
+	"\x06forget\x18\r \x03(\tB\x06ڙ*\x02\b\x04R\x06forget\x12:\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05whereB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
@@ -1711,7 +1742,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\r_payload_json\"u\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xc4\x02\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x80\x03\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
@@ -1719,7 +1750,8 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12@\n" +
 	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12I\n" +
-	"\bsequence\x18\x06 \x01(\v2%.carillon.v1.DeadLetterSequenceFilterB\x06ڙ*\x02\b\x04R\bsequence\"s\n" +
+	"\bsequence\x18\x06 \x01(\v2%.carillon.v1.DeadLetterSequenceFilterB\x06ڙ*\x02\b\x04R\bsequence\x12:\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"s\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
 	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\x9b\b\n" +
@@ -1775,8 +1807,9 @@ var file_carillon_v1_execution_service_proto_goTypes = []any{
 	(ExecutionKind)(0),                 // 23: carillon.v1.ExecutionKind
 	(DeadReason)(0),                    // 24: carillon.v1.DeadReason
 	(*timestamppb.Timestamp)(nil),      // 25: google.protobuf.Timestamp
-	(*Task)(nil),                       // 26: carillon.v1.Task
-	(*Warning)(nil),                    // 27: carillon.v1.Warning
+	(*ExecutionFilter)(nil),            // 26: carillon.v1.ExecutionFilter
+	(*Task)(nil),                       // 27: carillon.v1.Task
+	(*Warning)(nil),                    // 28: carillon.v1.Warning
 }
 var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	17, // 0: carillon.v1.GetExecutionRequest.max_staleness:type_name -> google.protobuf.Duration
@@ -1799,43 +1832,46 @@ var file_carillon_v1_execution_service_proto_depIdxs = []int32{
 	18, // 17: carillon.v1.ListExecutionsRequest.payload_format:type_name -> carillon.v1.PayloadFormat
 	25, // 18: carillon.v1.ListExecutionsRequest.finished_since:type_name -> google.protobuf.Timestamp
 	25, // 19: carillon.v1.ListExecutionsRequest.finished_before:type_name -> google.protobuf.Timestamp
-	19, // 20: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
-	25, // 21: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
-	25, // 22: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
-	19, // 23: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
-	25, // 24: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
-	24, // 25: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
-	10, // 26: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	10, // 27: carillon.v1.DeadLetterSequenceFilter.filter:type_name -> carillon.v1.DeadLetterFilter
-	10, // 28: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	12, // 29: carillon.v1.RequeueDeadLettersRequest.sequence:type_name -> carillon.v1.DeadLetterSequenceFilter
-	11, // 30: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	26, // 31: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
-	27, // 32: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	10, // 33: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
-	11, // 34: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
-	12, // 35: carillon.v1.PurgeDeadLettersRequest.sequence:type_name -> carillon.v1.DeadLetterSequenceFilter
-	26, // 36: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
-	27, // 37: carillon.v1.PurgeDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
-	0,  // 38: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
-	2,  // 39: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
-	4,  // 40: carillon.v1.ExecutionService.ListSteps:input_type -> carillon.v1.ListStepsRequest
-	6,  // 41: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
-	8,  // 42: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
-	13, // 43: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
-	15, // 44: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
-	1,  // 45: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
-	3,  // 46: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
-	5,  // 47: carillon.v1.ExecutionService.ListSteps:output_type -> carillon.v1.ListStepsResponse
-	7,  // 48: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
-	9,  // 49: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
-	14, // 50: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
-	16, // 51: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
-	45, // [45:52] is the sub-list for method output_type
-	38, // [38:45] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	26, // 20: carillon.v1.ListExecutionsRequest.where:type_name -> carillon.v1.ExecutionFilter
+	19, // 21: carillon.v1.ListExecutionsResponse.executions:type_name -> carillon.v1.Execution
+	25, // 22: carillon.v1.ListExecutionsResponse.known_from:type_name -> google.protobuf.Timestamp
+	25, // 23: carillon.v1.ListExecutionsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	19, // 24: carillon.v1.CancelExecutionResponse.execution:type_name -> carillon.v1.Execution
+	25, // 25: carillon.v1.DeadLetterFilter.dead_before:type_name -> google.protobuf.Timestamp
+	24, // 26: carillon.v1.DeadLetterFilter.reason:type_name -> carillon.v1.DeadReason
+	10, // 27: carillon.v1.DeadLetterGroupFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	10, // 28: carillon.v1.DeadLetterSequenceFilter.filter:type_name -> carillon.v1.DeadLetterFilter
+	10, // 29: carillon.v1.RequeueDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	12, // 30: carillon.v1.RequeueDeadLettersRequest.sequence:type_name -> carillon.v1.DeadLetterSequenceFilter
+	11, // 31: carillon.v1.RequeueDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	26, // 32: carillon.v1.RequeueDeadLettersRequest.where:type_name -> carillon.v1.ExecutionFilter
+	27, // 33: carillon.v1.RequeueDeadLettersResponse.task:type_name -> carillon.v1.Task
+	28, // 34: carillon.v1.RequeueDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	10, // 35: carillon.v1.PurgeDeadLettersRequest.filter:type_name -> carillon.v1.DeadLetterFilter
+	11, // 36: carillon.v1.PurgeDeadLettersRequest.group:type_name -> carillon.v1.DeadLetterGroupFilter
+	12, // 37: carillon.v1.PurgeDeadLettersRequest.sequence:type_name -> carillon.v1.DeadLetterSequenceFilter
+	26, // 38: carillon.v1.PurgeDeadLettersRequest.where:type_name -> carillon.v1.ExecutionFilter
+	27, // 39: carillon.v1.PurgeDeadLettersResponse.task:type_name -> carillon.v1.Task
+	28, // 40: carillon.v1.PurgeDeadLettersResponse.warnings:type_name -> carillon.v1.Warning
+	0,  // 41: carillon.v1.ExecutionService.GetExecution:input_type -> carillon.v1.GetExecutionRequest
+	2,  // 42: carillon.v1.ExecutionService.GetExecutionLogs:input_type -> carillon.v1.GetExecutionLogsRequest
+	4,  // 43: carillon.v1.ExecutionService.ListSteps:input_type -> carillon.v1.ListStepsRequest
+	6,  // 44: carillon.v1.ExecutionService.ListExecutions:input_type -> carillon.v1.ListExecutionsRequest
+	8,  // 45: carillon.v1.ExecutionService.CancelExecution:input_type -> carillon.v1.CancelExecutionRequest
+	13, // 46: carillon.v1.ExecutionService.RequeueDeadLetters:input_type -> carillon.v1.RequeueDeadLettersRequest
+	15, // 47: carillon.v1.ExecutionService.PurgeDeadLetters:input_type -> carillon.v1.PurgeDeadLettersRequest
+	1,  // 48: carillon.v1.ExecutionService.GetExecution:output_type -> carillon.v1.GetExecutionResponse
+	3,  // 49: carillon.v1.ExecutionService.GetExecutionLogs:output_type -> carillon.v1.GetExecutionLogsResponse
+	5,  // 50: carillon.v1.ExecutionService.ListSteps:output_type -> carillon.v1.ListStepsResponse
+	7,  // 51: carillon.v1.ExecutionService.ListExecutions:output_type -> carillon.v1.ListExecutionsResponse
+	9,  // 52: carillon.v1.ExecutionService.CancelExecution:output_type -> carillon.v1.CancelExecutionResponse
+	14, // 53: carillon.v1.ExecutionService.RequeueDeadLetters:output_type -> carillon.v1.RequeueDeadLettersResponse
+	16, // 54: carillon.v1.ExecutionService.PurgeDeadLetters:output_type -> carillon.v1.PurgeDeadLettersResponse
+	48, // [48:55] is the sub-list for method output_type
+	41, // [41:48] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_execution_service_proto_init() }

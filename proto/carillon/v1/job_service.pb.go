@@ -1975,7 +1975,11 @@ type GetJobHistoryRequest struct {
 	Stale bool `protobuf:"varint,5,opt,name=stale,proto3" json:"stale,omitempty"`
 	// Allow a stale read only from a replica that is at most this old, from 1 ms to 24 hours. An older replica does an
 	// up-to-date read instead. It implies stale. The response header Carillon-Staleness-Ms has the age of a stale read.
-	MaxStaleness  *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
+	MaxStaleness *durationpb.Duration `protobuf:"bytes,6,opt,name=max_staleness,json=maxStaleness,proto3" json:"max_staleness,omitempty"`
+	// List the latest nominal times first, across all pages.
+	NewestFirst bool `protobuf:"varint,7,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
+	// Only executions that match, without skipped ranges and late attempts. Its tenant must be empty or that of the request.
+	Where         *ExecutionFilter `protobuf:"bytes,8,opt,name=where,proto3" json:"where,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2048,6 +2052,20 @@ func (x *GetJobHistoryRequest) GetStale() bool {
 func (x *GetJobHistoryRequest) GetMaxStaleness() *durationpb.Duration {
 	if x != nil {
 		return x.MaxStaleness
+	}
+	return nil
+}
+
+func (x *GetJobHistoryRequest) GetNewestFirst() bool {
+	if x != nil {
+		return x.NewestFirst
+	}
+	return false
+}
+
+func (x *GetJobHistoryRequest) GetWhere() *ExecutionFilter {
+	if x != nil {
+		return x.Where
 	}
 	return nil
 }
@@ -2154,7 +2172,9 @@ type ListOccurrencesRequest struct {
 	FromLocal string `protobuf:"bytes,9,opt,name=from_local,json=fromLocal,proto3" json:"from_local,omitempty"`
 	// An alternative to `to`, in the format of from_local. A date includes the whole day. If daylight saving time repeats
 	// the time, the second is used.
-	ToLocal       string `protobuf:"bytes,10,opt,name=to_local,json=toLocal,proto3" json:"to_local,omitempty"`
+	ToLocal string `protobuf:"bytes,10,opt,name=to_local,json=toLocal,proto3" json:"to_local,omitempty"`
+	// List the latest times first, across all pages.
+	NewestFirst   bool `protobuf:"varint,12,opt,name=newest_first,json=newestFirst,proto3" json:"newest_first,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2264,6 +2284,13 @@ func (x *ListOccurrencesRequest) GetToLocal() string {
 		return x.ToLocal
 	}
 	return ""
+}
+
+func (x *ListOccurrencesRequest) GetNewestFirst() bool {
+	if x != nil {
+		return x.NewestFirst
+	}
+	return false
 }
 
 // ListOccurrencesResponse is one page of occurrences.
@@ -2772,7 +2799,7 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"i\n" +
 	"\x12TriggerJobResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xdf\x01\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xc6\x02\n" +
 	"\x14GetJobHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1b\n" +
@@ -2780,14 +2807,16 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05stale\x18\x05 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\"\xed\x01\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12)\n" +
+	"\fnewest_first\x18\a \x01(\bB\x06ڙ*\x02\b\x05R\vnewestFirst\x12:\n" +
+	"\x05where\x18\b \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"\xed\x01\n" +
 	"\x15GetJobHistoryResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x125\n" +
 	"\bverdicts\x18\x02 \x03(\v2\x19.carillon.v1.RangeVerdictR\bverdicts\x12=\n" +
 	"\rlate_attempts\x18\x03 \x03(\v2\x18.carillon.v1.LateAttemptR\flateAttempts\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\x94\x03\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xbf\x03\n" +
 	"\x16ListOccurrencesRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12.\n" +
@@ -2802,7 +2831,8 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
 	"from_local\x18\t \x01(\tR\tfromLocal\x12\x19\n" +
 	"\bto_local\x18\n" +
-	" \x01(\tR\atoLocal\"\xee\x01\n" +
+	" \x01(\tR\atoLocal\x12)\n" +
+	"\fnewest_first\x18\f \x01(\bB\x06ڙ*\x02\b\x05R\vnewestFirst\"\xee\x01\n" +
 	"\x17ListOccurrencesResponse\x129\n" +
 	"\voccurrences\x18\x01 \x03(\v2\x17.carillon.v1.OccurrenceR\voccurrences\x129\n" +
 	"\n" +
@@ -2923,12 +2953,13 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 	(*JobPatch)(nil),                // 44: carillon.v1.JobPatch
 	(*fieldmaskpb.FieldMask)(nil),   // 45: google.protobuf.FieldMask
 	(CatchUp)(0),                    // 46: carillon.v1.CatchUp
-	(*Execution)(nil),               // 47: carillon.v1.Execution
-	(*RangeVerdict)(nil),            // 48: carillon.v1.RangeVerdict
-	(*LateAttempt)(nil),             // 49: carillon.v1.LateAttempt
-	(*Occurrence)(nil),              // 50: carillon.v1.Occurrence
-	(Overlap)(0),                    // 51: carillon.v1.Overlap
-	(*Task)(nil),                    // 52: carillon.v1.Task
+	(*ExecutionFilter)(nil),         // 47: carillon.v1.ExecutionFilter
+	(*Execution)(nil),               // 48: carillon.v1.Execution
+	(*RangeVerdict)(nil),            // 49: carillon.v1.RangeVerdict
+	(*LateAttempt)(nil),             // 50: carillon.v1.LateAttempt
+	(*Occurrence)(nil),              // 51: carillon.v1.Occurrence
+	(Overlap)(0),                    // 52: carillon.v1.Overlap
+	(*Task)(nil),                    // 53: carillon.v1.Task
 }
 var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	33, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
@@ -2969,55 +3000,56 @@ var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	42, // 35: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
 	37, // 36: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
 	40, // 37: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
-	47, // 38: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	48, // 39: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	49, // 40: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 41: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 42: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	40, // 43: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
-	50, // 44: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 45: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 46: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 47: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 48: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	51, // 49: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	52, // 50: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	52, // 51: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 52: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 53: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 54: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 55: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 56: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 57: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 58: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 59: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 60: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 61: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 62: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 63: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 64: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 65: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 66: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 67: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 68: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 69: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 70: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 71: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 72: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 73: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 74: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 75: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 76: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 77: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 78: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 79: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 80: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 81: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	67, // [67:82] is the sub-list for method output_type
-	52, // [52:67] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	47, // 38: carillon.v1.GetJobHistoryRequest.where:type_name -> carillon.v1.ExecutionFilter
+	48, // 39: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	49, // 40: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	50, // 41: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	34, // 42: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 43: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	40, // 44: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
+	51, // 45: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	34, // 46: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 47: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	34, // 48: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 49: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	52, // 50: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	53, // 51: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	53, // 52: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 53: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 54: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 55: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 56: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 57: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 58: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 59: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	16, // 60: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	18, // 61: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	21, // 62: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	23, // 63: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	25, // 64: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	27, // 65: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	29, // 66: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	31, // 67: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 68: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 69: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 70: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 71: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 72: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 73: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 74: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	17, // 75: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	19, // 76: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	22, // 77: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	24, // 78: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	26, // 79: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	28, // 80: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	30, // 81: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	32, // 82: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	68, // [68:83] is the sub-list for method output_type
+	53, // [53:68] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }

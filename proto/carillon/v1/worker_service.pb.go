@@ -1121,7 +1121,12 @@ type Failed struct {
 	// The name of the failed function in the journal whose error the handler did not handle. A requeue forgets that entry, so that the
 	// function is called again. Leave it empty if the handler has recorded anything since it received the error, because that may have
 	// compensated for the failure.
-	FailedStep    string `protobuf:"bytes,5,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	FailedStep string `protobuf:"bytes,5,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	// The class or type of the error, such as "ValueError" or "*net.OpError". It is truncated to 256 bytes. Failures are grouped by it and
+	// by error_location; see GroupDeadLetters.
+	ErrorType string `protobuf:"bytes,6,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	// Where the error occurred: the innermost frame of the application's own code, as "path/file.py:12". Only its last 512 bytes are kept.
+	ErrorLocation string `protobuf:"bytes,7,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1194,6 +1199,20 @@ func (x *Failed) GetWaitForUpgrade() *durationpb.Duration {
 func (x *Failed) GetFailedStep() string {
 	if x != nil {
 		return x.FailedStep
+	}
+	return ""
+}
+
+func (x *Failed) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *Failed) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
 	}
 	return ""
 }
@@ -1990,7 +2009,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
 	"resultJson\x88\x01\x01B\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xa1\x02\n" +
+	"\f_result_json\"\xfb\x02\n" +
 	"\x06Failed\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
@@ -1999,7 +2018,10 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\tunstarted\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\tunstarted\x12M\n" +
 	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\x12)\n" +
 	"\vfailed_step\x18\x05 \x01(\tB\bڙ*\x04\b\x05\x10\x01R\n" +
-	"failedStep\"\xfc\x01\n" +
+	"failedStep\x12'\n" +
+	"\n" +
+	"error_type\x18\x06 \x01(\tB\bڙ*\x04\b\x05\x10\x01R\terrorType\x12/\n" +
+	"\x0eerror_location\x18\a \x01(\tB\bڙ*\x04\b\x05\x10\x01R\rerrorLocation\"\xfc\x01\n" +
 	"\aSnoozed\x120\n" +
 	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1e\n" +

@@ -140,6 +140,8 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		HasJournal: e.HasJournal, ParentId: e.Parent.GetExecutionId(), ChildName: e.Parent.GetName(),
 	}
 	addWorkflow(out, e)
+	failed := fsm.FailedAttempt(e)
+	out.ErrorType, out.ErrorLocation = failed.GetErrorType(), failed.GetErrorLocation()
 	if e.Cleanup != nil && e.FinishedMs == 0 && !e.CancelRequested {
 		out.CancelRequested, out.CleanupDeadline = true, Time(e.Cleanup.DeadlineMs)
 	}
@@ -190,7 +192,7 @@ func attemptOf(e *storagev1.Execution, a *storagev1.Attempt) *carillonv1.Attempt
 	return &carillonv1.Attempt{
 		Number: a.Number, FencingNumber: a.Fencing, Worker: a.Worker, StartTime: OptionalTime(a.StartedMs),
 		EndTime: OptionalTime(a.EndedMs), Outcome: carillonv1.Outcome(a.Outcome), Error: a.Error,
-		Lateness: lateness(e, a.StartedMs),
+		Lateness: lateness(e, a.StartedMs), ErrorType: a.ErrorType, ErrorLocation: a.ErrorLocation,
 	}
 }
 

@@ -104,6 +104,7 @@ func (in *Input) notReady(e *storagev1.Execution) finding {
 	if n := len(e.Attempts); n > 0 && e.Attempts[n-1].Outcome == storagev1.Outcome_OUTCOME_SNOOZED {
 		f = blocker(v1.Reason_REASON_BACKOFF, "%s was snoozed by its worker until %s.", runName(e), timeText(e.ReadyMs))
 	}
+	f.Message += in.errorSource(e)
 	return f.fix("Retry it now", command("executions retry", fsm.ExecutionID(e)))
 }
 
@@ -172,7 +173,7 @@ func (in *Input) runNow(f finding) finding { return f.fix("Run the job now", in.
 func (in *Input) dead(e *storagev1.Execution) finding {
 	cause, remedy := deadCause(e), "Requeue it"
 	if isStep(e) {
-		return note(v1.Reason_REASON_WORKFLOW, "%s is not retried unless its run is requeued: %s.", runName(e), cause)
+		return note(v1.Reason_REASON_WORKFLOW, "%s is not retried unless its run is requeued: %s.%s", runName(e), cause, in.errorSource(e))
 	}
 	if failed := stepsIn(in.Workflows[e].Steps, storagev1.StepState_STEP_STATE_FAILED); failed != "" && !e.Restored {
 		cause, remedy = "it failed in "+failed, "Requeue it, which resumes from the failed steps"
@@ -181,7 +182,7 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 		cause, remedy = "it exceeded its run timeout", "Requeue it, which resumes the unfinished steps with a new time limit"
 	}
 	f := note(v1.Reason_REASON_DEAD_LETTER, "%s is a dead letter: %s.", runName(e), cause)
-	f.Message += in.requeueOfFailedSteps(e) + in.unreceivedSignals(e)
+	f.Message += in.errorSource(e) + in.requeueOfFailedSteps(e) + in.unreceivedSignals(e)
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
 	}

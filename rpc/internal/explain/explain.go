@@ -28,6 +28,8 @@ type Input struct {
 	Workers []*v1.ConnectedWorker
 	// MayRead reports whether the caller may read a tenant and queue.
 	MayRead func(tenant, queue string) bool
+	// MayReadErrors reports whether the caller may read the errors in a queue. Each call counts as such a read. If it is nil, none may be.
+	MayReadErrors func(queue string) bool
 }
 
 // HasDueWork reports whether an execution could start if there were a worker and no limits.

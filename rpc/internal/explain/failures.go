@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -13,6 +14,16 @@ import (
 
 func isFunction(entry *storagev1.JournalEntry) bool {
 	return entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN
+}
+
+// errorSource returns a sentence to append, which has the type and location of the error that e is failing with, or "".
+func (in *Input) errorSource(e *storagev1.Execution) string {
+	at := fsm.FailedAttempt(e)
+	source := statename.ErrorSource(at.GetErrorType(), at.GetErrorLocation())
+	if source == "" || in.MayReadErrors == nil || !in.MayReadErrors(e.Template.GetQueue()) {
+		return ""
+	}
+	return " The last error was " + jobtitle.Line(source) + "."
 }
 
 // retryingSteps explains the durable steps of an unfinished execution that have failed, and will be called again.

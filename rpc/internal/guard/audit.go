@@ -151,6 +151,9 @@ func describeGrants(grants []*carillonv1.Grant) string {
 
 // describeSelection says which dead letters a request selects. It leaves out the error text of a filter.
 func describeSelection(req validate.DeadLetterSelection) string {
+	if where := req.GetWhere(); where != nil {
+		return describeWhere(where)
+	}
 	f := validate.DeadLetterFilter(req)
 	if f == nil {
 		return fmt.Sprintf("count=%d ids=%s", len(req.GetExecutionIds()), strings.Join(req.GetExecutionIds(), ","))

@@ -50,7 +50,12 @@ func inspectFilterTask(s *scope, r filterRequest) error {
 		return nil
 	}
 	var v validate.Violations
-	filter := v.TaskFilter(r.GetFilter())
+	var filter *storagev1.Filter
+	if where := validate.WhereOf(r); where != nil {
+		filter = validate.TaskFilterOf(v.Where(where, anyTimeMS))
+	} else {
+		filter = v.TaskFilter(r.GetFilter())
+	}
 	if err := v.Err(); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
 // filterRequest starts a task that changes all jobs or executions that match a filter.
@@ -38,6 +39,11 @@ func describeRequest(s *scope, req proto.Message) {
 	case filterRequest:
 		f := r.GetFilter()
 		s.detail, s.skipAudit = fmt.Sprintf("queue=%s id_prefix=%s labels=%s", f.GetQueue(), f.GetIdPrefix(), f.GetLabel()), r.GetDryRun()
+		if where := validate.WhereOf(r); where != nil {
+			s.detail = describeWhere(where)
+		}
+	case *v1.RetryExecutionsRequest:
+		s.detail, s.skipAudit = describeWhere(cmp.Or(r.Where, &v1.ExecutionFilter{})), r.DryRun
 	case *v1.UpdateJobRequest:
 		s.detail = describeUpdate(r.UpdateMask, r.Job)
 	case *v1.CancelExecutionRequest:

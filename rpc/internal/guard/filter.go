@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -68,8 +69,9 @@ func (f *filter) response(res proto.Message) error {
 		res.Failures = Keep(res.Failures, f.failure)
 	case *carillonv1.GroupDeadLettersResponse: // the handler has left out what is hidden, but reading errors is also audited
 		for _, g := range res.Groups {
-			if _, isRedacted := f.run(g.LastExecutionId, &g.LastError); isRedacted {
-				g.Id, g.Pattern, g.Redacted = "", "", true
+			protected := g.LastError + g.ErrorType + g.ErrorLocation + strings.Join(g.Tasks, "")
+			if _, isRedacted := f.run(g.LastExecutionId, &protected); isRedacted {
+				g.Id, g.Pattern, g.LastError, g.ErrorType, g.ErrorLocation, g.Tasks, g.Redacted = "", "", "", "", "", nil, true
 			}
 		}
 	case *carillonv1.ListWorkersResponse:
@@ -224,12 +226,15 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 	if !f.caller.MayRead(e.Tenant, queue) {
 		return false
 	}
-	f.summary(e.Tenant, queue, e.JobSummary)
-	hasError := e.Error != "" || slices.ContainsFunc(e.Attempts, func(a *carillonv1.Attempt) bool { return a.Error != "" })
+	f.summaryAndTask(e.Tenant, queue, e.JobSummary, &e.TaskName)
+	hasError := e.Error != "" || slices.ContainsFunc(e.Attempts, func(a *carillonv1.Attempt) bool {
+		return a.Error != "" || a.ErrorType != "" || a.ErrorLocation != ""
+	})
 	if f.hides(e.Tenant, queue, hasError || len(e.Payload)+len(e.Progress)+len(e.Result)+len(e.ItemValue) > 0) {
 		e.Payload, e.Progress, e.Result, e.Error, e.ItemValue, e.Redacted = nil, nil, nil, "", "", true
+		e.ErrorType, e.ErrorLocation = "", ""
 		for _, attempt := range e.Attempts {
-			attempt.Error = ""
+			attempt.Error, attempt.ErrorType, attempt.ErrorLocation = "", "", ""
 		}
 	}
 	return true
@@ -271,9 +276,9 @@ func (f *filter) failure(failure *carillonv1.Failure) bool {
 	if !f.caller.MayRead(failure.Tenant, queue) {
 		return false
 	}
-	f.summary(failure.Tenant, queue, failure.JobSummary)
-	if f.hides(failure.Tenant, queue, failure.Error != "" || failure.ItemValue != "") {
-		failure.Error, failure.ItemValue, failure.Redacted = "", "", true
+	f.summaryAndTask(failure.Tenant, queue, failure.JobSummary, &failure.TaskName)
+	if f.hides(failure.Tenant, queue, cmp.Or(failure.Error, failure.ErrorType, failure.ErrorLocation, failure.ItemValue) != "") {
+		failure.Error, failure.ErrorType, failure.ErrorLocation, failure.ItemValue, failure.Redacted = "", "", "", "", true
 	}
 	return true
 }

@@ -60,7 +60,14 @@ func (r Rule) check(s *scope, req proto.Message) error {
 	s.kind, s.name = r.Facts.Kind, r.Facts.Name.In(req)
 	s.isStale, s.maxStaleness = stalenessOf(req)
 	describeRequest(s, req)
-	err := r.scope.run(s, demand{r.permission, r.Facts.Tenant.In(req), r.Facts.Queue.In(req)}, req)
+	d, where := demand{r.permission, r.Facts.Tenant.In(req), r.Facts.Queue.In(req)}, validate.WhereOf(req)
+	if where != nil { // it replaces the request's other filters
+		d.tenant, d.queue = where.Tenant, where.Queue
+	}
+	err := r.scope.run(s, d, req)
+	if err == nil && where != nil {
+		err = needWhere(s, r.permission, where)
+	}
 	if err == nil {
 		err = checkFurtherGrants(s, req)
 	}
@@ -198,7 +205,10 @@ func checkFurtherGrants(s *scope, req proto.Message) (err error) {
 	case *v1.ListExecutionsRequest:
 		if r.Payloads {
 			s.detail = fmt.Sprintf("queue=%s job=%s state=%s", r.Queue, r.JobId, r.State)
-			err = payloads(named(r.Queue, anyName))
+			if r.Where != nil {
+				s.detail = describeWhere(r.Where)
+			}
+			err = payloads(named(cmp.Or(r.Where.GetQueue(), r.Queue), anyName))
 		}
 		if r.ErrorContains != "" || r.DeadGroup != "" || r.Handler != "" { // a match would reveal the text
 			return cmp.Or(err, payloads(named(r.Queue, allNames)))

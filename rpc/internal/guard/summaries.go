@@ -21,6 +21,15 @@ func (f *filter) summary(tenant, queue string, s *v1.JobSummary) {
 	}
 }
 
+// summaryAndTask is summary for a run, whose task may be named after the protected parts.
+func (f *filter) summaryAndTask(tenant, queue string, s *v1.JobSummary, taskName *string) {
+	isProtected := s.GetTask() != "" || s.GetCommand() != ""
+	f.summary(tenant, queue, s)
+	if isProtected && s.Redacted {
+		*taskName = ""
+	}
+}
+
 // upcoming redacts an upcoming run, and reports whether the caller may see it at all.
 func (f *filter) upcoming(run *v1.UpcomingRun) bool {
 	queue := cmp.Or(run.Queue, access.All)

@@ -14,7 +14,7 @@ func needsNoFilter(res proto.Message) bool {
 		*v1.CancelBackfillResponse, *v1.HeartbeatResponse, *v1.HeartbeatExecutionResponse, *v1.CompleteResponse,
 		*v1.CompleteExecutionResponse, *v1.RequeueDeadLettersResponse, *v1.PurgeDeadLettersResponse, *v1.CancelExecutionsResponse,
 		*v1.DeleteJobsResponse, *v1.PreviewScheduleResponse, *v1.WhoAmIResponse, *v1.GetClockResponse, *v1.SignalExecutionResponse,
-		*v1.SignalJobResponse:
+		*v1.SignalJobResponse, *v1.RetryExecutionsResponse:
 	// The handler checks the lease that gives access.
 	case *v1.ListItemsResponse, *v1.LoadJournalResponse, *v1.RecordJournalResponse, *v1.AwaitJournalResponse:
 	// The handler checks each item.

@@ -58,7 +58,9 @@ func needRunningSteps(s *scope, f *storagev1.Filter, selectsJobs bool) error {
 	for _, l := range f.Labels {
 		labels = append(labels, fsm.LabelFilter{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
 	}
-	running := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING}
+	running := fsm.ExecutionFilter{
+		Tenant: f.Tenant, JobID: f.JobId, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING, Selection: f.Selection,
+	}
 	return query.CheckExecutions(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
 		isInQueue := f.Queue == "" || e.Template.Queue == f.Queue
 		if !isInQueue && selectsJobs {
@@ -87,6 +89,9 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 		Tenant: tenant, JobID: f.JobId, Queue: f.Queue, State: storagev1.ExecutionState_EXECUTION_STATE_DEAD,
 		Reason: storagev1.DeadReason(f.Reason), ErrorContains: f.ErrorContains, DeadGroup: validate.DeadLetterGroup(req),
 		DeadBeforeMS: v.TimeBound("filter.dead_before", f.DeadBefore, 0), SequenceKey: req.GetSequence().GetKey(),
+	}
+	if where := req.GetWhere(); where != nil {
+		dead.Selection = v.Where(where, anyTimeMS)
 	}
 	if err := v.Err(); err != nil {
 		return err

@@ -19,6 +19,8 @@ const (
 	MaxResultBytes         = 256 << 10
 	MaxProgressBytes       = 16 << 10
 	MaxErrorBytes          = 4 << 10
+	MaxErrorTypeBytes      = 256
+	MaxErrorLocationBytes  = 512
 	MaxSearchBytes         = 256
 	MaxReasonBytes         = 1 << 10
 	MaxByBytes             = 256 // paused_by, requested_by
@@ -28,6 +30,7 @@ const (
 	MaxLabels          = 64
 	MaxLabelKeyBytes   = 63
 	MaxLabelValueBytes = 256
+	MaxStateFilters    = 16
 	MaxLabelFilters    = 16
 
 	MaxHeaders          = 64

@@ -18,6 +18,7 @@ var TaskPrefix = map[storagev1.TaskKind]string{
 	storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD:      "requeue:",
 	storagev1.TaskKind_TASK_KIND_PURGE_DEAD:        "purge:",
 	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: "cancel:",
+	storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS:  "retry:",
 	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       "delete:",
 }
 

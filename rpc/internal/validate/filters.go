@@ -2,7 +2,6 @@ package validate
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -25,11 +24,9 @@ func (v *Violations) TaskFilter(f *carillonv1.JobFilter) *storagev1.Filter {
 	if !f.All && f.Queue == "" && f.IdPrefix == "" && len(f.Label) == 0 {
 		v.Add("filter", "is empty; give a queue, a label or an id_prefix, or set all to select the whole tenant")
 	}
-	filter := &storagev1.Filter{Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, IdPrefix: f.IdPrefix}
-	for _, l := range v.LabelFilters("filter.label", slices.Compact(slices.Sorted(slices.Values(f.Label)))) {
-		filter.Labels = append(filter.Labels, &storagev1.LabelSelector{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
+	return &storagev1.Filter{
+		Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, IdPrefix: f.IdPrefix, Labels: v.labelSelectors("filter.label", f.Label),
 	}
-	return filter
 }
 
 const (
@@ -39,7 +36,7 @@ const (
 
 func (v *Violations) DeadGroup(field, id string) {
 	if id != "" && (len(id) != deadGroupIDLength || strings.Trim(id, deadGroupIDAlphabet) != "") {
-		v.Add(field, "must be the id of a group of dead letters, which is %d lowercase hexadecimal digits", deadGroupIDLength)
+		v.Add(field, "must be the id of a group of failures, which is %d lowercase hexadecimal digits", deadGroupIDLength)
 	}
 }
 
@@ -49,12 +46,17 @@ type DeadLetterSelection interface {
 	GetFilter() *carillonv1.DeadLetterFilter
 	GetGroup() *carillonv1.DeadLetterGroupFilter
 	GetSequence() *carillonv1.DeadLetterSequenceFilter
+	GetWhere() *carillonv1.ExecutionFilter
 	GetRequestId() string
 	GetRequestedBy() string
 }
 
-// DeadLetterFilter returns the filter of a selection by filter, group or sequence, and nil for a selection by ids.
+// DeadLetterFilter returns the filter of a selection by filter, group or sequence, and nil for a selection by ids. Of a selection by where,
+// it has the tenant, the queue and the job.
 func DeadLetterFilter(req DeadLetterSelection) *carillonv1.DeadLetterFilter {
+	if where := req.GetWhere(); where != nil {
+		return &carillonv1.DeadLetterFilter{Tenant: where.Tenant, Queue: where.Queue, JobId: where.JobId}
+	}
 	if group := req.GetGroup(); group != nil {
 		return cmp.Or(group.Filter, &carillonv1.DeadLetterFilter{})
 	}

@@ -2763,6 +2763,9 @@ type Completion struct {
 	// of an earlier release drops them.
 	ReceivedOrder *uint32 `protobuf:"varint,15,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
 	FailedStep    string  `protobuf:"bytes,16,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	// Level 5; ignored below it. For a failure, the fields of the same names in the Attempt. They are not part of the digest either.
+	ErrorType     string `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	ErrorLocation string `protobuf:"bytes,21,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2912,6 +2915,20 @@ func (x *Completion) GetReceivedOrder() uint32 {
 func (x *Completion) GetFailedStep() string {
 	if x != nil {
 		return x.FailedStep
+	}
+	return ""
+}
+
+func (x *Completion) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *Completion) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
 	}
 	return ""
 }
@@ -4309,7 +4326,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x17worker_enforces_timeout\x18\n" +
 	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xda\x04\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xa0\x05\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -4331,7 +4348,10 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\tunstarted\x18\x19 \x01(\bR\tunstarted\x12*\n" +
 	"\x0ereceived_order\x18\x0f \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
 	"\vfailed_step\x18\x10 \x01(\tR\n" +
-	"failedStepB\x11\n" +
+	"failedStep\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocationB\x11\n" +
 	"\x0f_received_order\"H\n" +
 	"\rJournalWrites\x127\n" +
 	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\x9b\x05\n" +

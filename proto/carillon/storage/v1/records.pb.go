@@ -700,6 +700,8 @@ const (
 	TaskKind_TASK_KIND_DELETE_JOBS       TaskKind = 12
 	// Level 4. Moves the unstarted executions of a recurring job from filter.queue to its current queue. last_incarnation is the job's.
 	TaskKind_TASK_KIND_MOVE_EXECUTIONS TaskKind = 13
+	// Level 5. Makes the executions that wait for a retry ready.
+	TaskKind_TASK_KIND_RETRY_EXECUTIONS TaskKind = 14
 )
 
 // Enum value maps for TaskKind.
@@ -714,6 +716,7 @@ var (
 		11: "TASK_KIND_CANCEL_EXECUTIONS",
 		12: "TASK_KIND_DELETE_JOBS",
 		13: "TASK_KIND_MOVE_EXECUTIONS",
+		14: "TASK_KIND_RETRY_EXECUTIONS",
 	}
 	TaskKind_value = map[string]int32{
 		"TASK_KIND_UNSPECIFIED":       0,
@@ -725,6 +728,7 @@ var (
 		"TASK_KIND_CANCEL_EXECUTIONS": 11,
 		"TASK_KIND_DELETE_JOBS":       12,
 		"TASK_KIND_MOVE_EXECUTIONS":   13,
+		"TASK_KIND_RETRY_EXECUTIONS":  14,
 	}
 )
 
@@ -2744,7 +2748,10 @@ type Attempt struct {
 	// A digest of the accepted completion (8 bytes), which distinguishes a retry from a different completion.
 	Digest uint64 `protobuf:"fixed64,8,opt,name=digest,proto3" json:"digest,omitempty"`
 	// The state that the execution moved to when this attempt ended. A retried completion gets it as its result.
-	State         ExecutionState `protobuf:"varint,9,opt,name=state,proto3,enum=carillon.storage.v1.ExecutionState" json:"state,omitempty"`
+	State ExecutionState `protobuf:"varint,9,opt,name=state,proto3,enum=carillon.storage.v1.ExecutionState" json:"state,omitempty"`
+	// Level 5. The type and the location of the error, if the worker reported them.
+	ErrorType     string `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
+	ErrorLocation string `protobuf:"bytes,21,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2840,6 +2847,20 @@ func (x *Attempt) GetState() ExecutionState {
 		return x.State
 	}
 	return ExecutionState_EXECUTION_STATE_UNSPECIFIED
+}
+
+func (x *Attempt) GetErrorType() string {
+	if x != nil {
+		return x.ErrorType
+	}
+	return ""
+}
+
+func (x *Attempt) GetErrorLocation() string {
+	if x != nil {
+		return x.ErrorLocation
+	}
+	return ""
 }
 
 // Execution is the one row of an accepted (or waiting) occurrence. Its state decides its key space.
@@ -6808,7 +6829,10 @@ type Filter struct {
 	// Level 2. Only dead letters in the group with this id.
 	DeadGroup string `protobuf:"bytes,9,opt,name=dead_group,json=deadGroup,proto3" json:"dead_group,omitempty"`
 	// Level 4. Only dead letters with this sequence key.
-	SequenceKey   string `protobuf:"bytes,12,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	SequenceKey string `protobuf:"bytes,12,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	// Level 5; ignored below it. For a task that cancels, retries, requeues or purges executions, it decides which match. The other fields
+	// then repeat its tenant, queue and job or prefix, which limit the scan.
+	Selection     *Selection `protobuf:"bytes,20,opt,name=selection,proto3" json:"selection,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6911,6 +6935,13 @@ func (x *Filter) GetSequenceKey() string {
 		return x.SequenceKey
 	}
 	return ""
+}
+
+func (x *Filter) GetSelection() *Selection {
+	if x != nil {
+		return x.Selection
+	}
+	return nil
 }
 
 // Event is one transition. Its id is (shard, offset of its record, position in the record).
@@ -7357,6 +7388,188 @@ func (x *AuditRecord) GetExpiresMs() int64 {
 	return 0
 }
 
+// Selection is a carillon.v1.ExecutionFilter. Empty fields match all.
+type Selection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Queue         string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	JobId         string                 `protobuf:"bytes,3,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
+	IdPrefix      string                 `protobuf:"bytes,4,opt,name=id_prefix,json=idPrefix,proto3" json:"id_prefix,omitempty"`
+	Task          string                 `protobuf:"bytes,5,opt,name=task,proto3" json:"task,omitempty"`
+	Handler       string                 `protobuf:"bytes,6,opt,name=handler,proto3" json:"handler,omitempty"`
+	Labels        []*LabelSelector       `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
+	States        []ExecutionState       `protobuf:"varint,8,rep,packed,name=states,proto3,enum=carillon.storage.v1.ExecutionState" json:"states,omitempty"`
+	Kind          ExecutionKind          `protobuf:"varint,9,opt,name=kind,proto3,enum=carillon.storage.v1.ExecutionKind" json:"kind,omitempty"`
+	Suspended     *bool                  `protobuf:"varint,10,opt,name=suspended,proto3,oneof" json:"suspended,omitempty"`
+	Failing       bool                   `protobuf:"varint,11,opt,name=failing,proto3" json:"failing,omitempty"`
+	DeadReason    DeadReason             `protobuf:"varint,12,opt,name=dead_reason,json=deadReason,proto3,enum=carillon.storage.v1.DeadReason" json:"dead_reason,omitempty"`
+	ErrorContains string                 `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
+	Group         string                 `protobuf:"bytes,14,opt,name=group,proto3" json:"group,omitempty"`
+	SequenceKey   string                 `protobuf:"bytes,15,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
+	SinceMs       int64                  `protobuf:"varint,16,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	BeforeMs      int64                  `protobuf:"varint,17,opt,name=before_ms,json=beforeMs,proto3" json:"before_ms,omitempty"`
+	// task matches only names that need no permission to read payloads.
+	PublicTask    bool `protobuf:"varint,18,opt,name=public_task,json=publicTask,proto3" json:"public_task,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Selection) Reset() {
+	*x = Selection{}
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Selection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Selection) ProtoMessage() {}
+
+func (x *Selection) ProtoReflect() protoreflect.Message {
+	mi := &file_carillon_storage_v1_records_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Selection.ProtoReflect.Descriptor instead.
+func (*Selection) Descriptor() ([]byte, []int) {
+	return file_carillon_storage_v1_records_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *Selection) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Selection) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *Selection) GetJobId() string {
+	if x != nil {
+		return x.JobId
+	}
+	return ""
+}
+
+func (x *Selection) GetIdPrefix() string {
+	if x != nil {
+		return x.IdPrefix
+	}
+	return ""
+}
+
+func (x *Selection) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *Selection) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *Selection) GetLabels() []*LabelSelector {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Selection) GetStates() []ExecutionState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *Selection) GetKind() ExecutionKind {
+	if x != nil {
+		return x.Kind
+	}
+	return ExecutionKind_EXECUTION_KIND_UNSPECIFIED
+}
+
+func (x *Selection) GetSuspended() bool {
+	if x != nil && x.Suspended != nil {
+		return *x.Suspended
+	}
+	return false
+}
+
+func (x *Selection) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
+func (x *Selection) GetDeadReason() DeadReason {
+	if x != nil {
+		return x.DeadReason
+	}
+	return DeadReason_DEAD_REASON_UNSPECIFIED
+}
+
+func (x *Selection) GetErrorContains() string {
+	if x != nil {
+		return x.ErrorContains
+	}
+	return ""
+}
+
+func (x *Selection) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *Selection) GetSequenceKey() string {
+	if x != nil {
+		return x.SequenceKey
+	}
+	return ""
+}
+
+func (x *Selection) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *Selection) GetBeforeMs() int64 {
+	if x != nil {
+		return x.BeforeMs
+	}
+	return 0
+}
+
+func (x *Selection) GetPublicTask() bool {
+	if x != nil {
+		return x.PublicTask
+	}
+	return false
+}
+
 var File_carillon_storage_v1_records_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_records_proto_rawDesc = "" +
@@ -7553,7 +7766,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x124\n" +
 	"\x06resume\x18\x03 \x01(\x0e2\x1c.carillon.storage.v1.CatchUpR\x06resume\x12\x12\n" +
-	"\x04over\x18\x04 \x01(\bR\x04over\"\xae\x02\n" +
+	"\x04over\x18\x04 \x01(\bR\x04over\"\xf4\x02\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x16\n" +
@@ -7564,7 +7777,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\aoutcome\x18\x06 \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\a \x01(\tR\x05error\x12\x16\n" +
 	"\x06digest\x18\b \x01(\x06R\x06digest\x129\n" +
-	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\"\x92\x12\n" +
+	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\x12\x1d\n" +
+	"\n" +
+	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\x92\x12\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7996,7 +8212,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"pending_ms\x18\f \x03(\x03R\tpendingMs\x12\x17\n" +
 	"\alive_ms\x18\r \x01(\x03R\x06liveMs\x12\x1c\n" +
-	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xe5\x02\n" +
+	"\tcancelled\x18\x0e \x01(\bR\tcancelled\"\xa3\x03\n" +
 	"\x06Filter\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -8008,7 +8224,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\tid_prefix\x18\b \x01(\tR\bidPrefix\x12\x1d\n" +
 	"\n" +
 	"dead_group\x18\t \x01(\tR\tdeadGroup\x12!\n" +
-	"\fsequence_key\x18\f \x01(\tR\vsequenceKey\"\x9f\x05\n" +
+	"\fsequence_key\x18\f \x01(\tR\vsequenceKey\x12<\n" +
+	"\tselection\x18\x14 \x01(\v2\x1e.carillon.storage.v1.SelectionR\tselection\"\x9f\x05\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -8058,7 +8275,31 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x04node\x18\v \x01(\tR\x04node\x12\x14\n" +
 	"\x05count\x18\f \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\r \x01(\x03R\texpiresMs*\x9f\x01\n" +
+	"expires_ms\x18\r \x01(\x03R\texpiresMs\"\x92\x05\n" +
+	"\tSelection\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
+	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x1b\n" +
+	"\tid_prefix\x18\x04 \x01(\tR\bidPrefix\x12\x12\n" +
+	"\x04task\x18\x05 \x01(\tR\x04task\x12\x18\n" +
+	"\ahandler\x18\x06 \x01(\tR\ahandler\x12:\n" +
+	"\x06labels\x18\a \x03(\v2\".carillon.storage.v1.LabelSelectorR\x06labels\x12;\n" +
+	"\x06states\x18\b \x03(\x0e2#.carillon.storage.v1.ExecutionStateR\x06states\x126\n" +
+	"\x04kind\x18\t \x01(\x0e2\".carillon.storage.v1.ExecutionKindR\x04kind\x12!\n" +
+	"\tsuspended\x18\n" +
+	" \x01(\bH\x00R\tsuspended\x88\x01\x01\x12\x18\n" +
+	"\afailing\x18\v \x01(\bR\afailing\x12@\n" +
+	"\vdead_reason\x18\f \x01(\x0e2\x1f.carillon.storage.v1.DeadReasonR\n" +
+	"deadReason\x12%\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12\x14\n" +
+	"\x05group\x18\x0e \x01(\tR\x05group\x12!\n" +
+	"\fsequence_key\x18\x0f \x01(\tR\vsequenceKey\x12\x19\n" +
+	"\bsince_ms\x18\x10 \x01(\x03R\asinceMs\x12\x1b\n" +
+	"\tbefore_ms\x18\x11 \x01(\x03R\bbeforeMs\x12\x1f\n" +
+	"\vpublic_task\x18\x12 \x01(\bR\n" +
+	"publicTaskB\f\n" +
+	"\n" +
+	"_suspended*\x9f\x01\n" +
 	"\rStepCondition\x12\x1e\n" +
 	"\x1aSTEP_CONDITION_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18STEP_CONDITION_SUCCEEDED\x10\x01\x12\x19\n" +
@@ -8135,7 +8376,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x18RELEASE_MODE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19RELEASE_MODE_DEAD_LETTERS\x10\x01\x12\x15\n" +
 	"\x11RELEASE_MODE_SKIP\x10\x02\x12\x14\n" +
-	"\x10RELEASE_MODE_RUN\x10\x03*\x82\x02\n" +
+	"\x10RELEASE_MODE_RUN\x10\x03*\xa2\x02\n" +
 	"\bTaskKind\x12\x19\n" +
 	"\x15TASK_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17TASK_KIND_DELETE_TENANT\x10\x01\x12\x1a\n" +
@@ -8146,7 +8387,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x12\x1f\n" +
 	"\x1bTASK_KIND_CANCEL_EXECUTIONS\x10\v\x12\x19\n" +
 	"\x15TASK_KIND_DELETE_JOBS\x10\f\x12\x1d\n" +
-	"\x19TASK_KIND_MOVE_EXECUTIONS\x10\r*u\n" +
+	"\x19TASK_KIND_MOVE_EXECUTIONS\x10\r\x12\x1e\n" +
+	"\x1aTASK_KIND_RETRY_EXECUTIONS\x10\x0e*u\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -8201,7 +8443,7 @@ func file_carillon_storage_v1_records_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_storage_v1_records_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_carillon_storage_v1_records_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(StepCondition)(0),        // 0: carillon.storage.v1.StepCondition
 	(JobState)(0),             // 1: carillon.storage.v1.JobState
@@ -8267,11 +8509,12 @@ var file_carillon_storage_v1_records_proto_goTypes = []any{
 	(*Event)(nil),             // 61: carillon.storage.v1.Event
 	(*EventRecord)(nil),       // 62: carillon.storage.v1.EventRecord
 	(*AuditRecord)(nil),       // 63: carillon.storage.v1.AuditRecord
-	(*Parent)(nil),            // 64: carillon.storage.v1.Parent
-	(*Suspension)(nil),        // 65: carillon.storage.v1.Suspension
-	(*Cleanup)(nil),           // 66: carillon.storage.v1.Cleanup
-	(*Split)(nil),             // 67: carillon.storage.v1.Split
-	(*Seal)(nil),              // 68: carillon.storage.v1.Seal
+	(*Selection)(nil),         // 64: carillon.storage.v1.Selection
+	(*Parent)(nil),            // 65: carillon.storage.v1.Parent
+	(*Suspension)(nil),        // 66: carillon.storage.v1.Suspension
+	(*Cleanup)(nil),           // 67: carillon.storage.v1.Cleanup
+	(*Split)(nil),             // 68: carillon.storage.v1.Split
+	(*Seal)(nil),              // 69: carillon.storage.v1.Seal
 }
 var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	38, // 0: carillon.storage.v1.Horizon.skipped:type_name -> carillon.storage.v1.RangeVerdict
@@ -8298,7 +8541,7 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	19, // 21: carillon.storage.v1.Job.queue_retry:type_name -> carillon.storage.v1.RetryPolicy
 	21, // 22: carillon.storage.v1.Job.sequence:type_name -> carillon.storage.v1.Sequence
 	24, // 23: carillon.storage.v1.Job.undeletion:type_name -> carillon.storage.v1.Undeletion
-	64, // 24: carillon.storage.v1.Job.parent:type_name -> carillon.storage.v1.Parent
+	65, // 24: carillon.storage.v1.Job.parent:type_name -> carillon.storage.v1.Parent
 	7,  // 25: carillon.storage.v1.RemovedRuns.last_state:type_name -> carillon.storage.v1.ExecutionState
 	2,  // 26: carillon.storage.v1.Pause.resume:type_name -> carillon.storage.v1.CatchUp
 	8,  // 27: carillon.storage.v1.Attempt.outcome:type_name -> carillon.storage.v1.Outcome
@@ -8311,9 +8554,9 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	19, // 34: carillon.storage.v1.Execution.retry:type_name -> carillon.storage.v1.RetryPolicy
 	6,  // 35: carillon.storage.v1.Execution.run_kind:type_name -> carillon.storage.v1.ExecutionKind
 	20, // 36: carillon.storage.v1.Execution.updated_template:type_name -> carillon.storage.v1.Template
-	65, // 37: carillon.storage.v1.Execution.suspension:type_name -> carillon.storage.v1.Suspension
-	64, // 38: carillon.storage.v1.Execution.parent:type_name -> carillon.storage.v1.Parent
-	66, // 39: carillon.storage.v1.Execution.cleanup:type_name -> carillon.storage.v1.Cleanup
+	66, // 37: carillon.storage.v1.Execution.suspension:type_name -> carillon.storage.v1.Suspension
+	65, // 38: carillon.storage.v1.Execution.parent:type_name -> carillon.storage.v1.Parent
+	67, // 39: carillon.storage.v1.Execution.cleanup:type_name -> carillon.storage.v1.Cleanup
 	31, // 40: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
 	33, // 41: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
 	36, // 42: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
@@ -8326,9 +8569,9 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	29, // 49: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
 	42, // 50: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
 	42, // 51: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	67, // 52: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	68, // 53: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	67, // 54: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	68, // 52: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	69, // 53: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	68, // 54: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
 	41, // 55: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
 	10, // 56: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
 	14, // 57: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
@@ -8357,15 +8600,20 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	18, // 80: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
 	55, // 81: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
 	12, // 82: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	13, // 83: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 84: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 85: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	61, // 86: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	64, // 83: carillon.storage.v1.Filter.selection:type_name -> carillon.storage.v1.Selection
+	13, // 84: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 85: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 86: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	61, // 87: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	55, // 88: carillon.storage.v1.Selection.labels:type_name -> carillon.storage.v1.LabelSelector
+	7,  // 89: carillon.storage.v1.Selection.states:type_name -> carillon.storage.v1.ExecutionState
+	6,  // 90: carillon.storage.v1.Selection.kind:type_name -> carillon.storage.v1.ExecutionKind
+	12, // 91: carillon.storage.v1.Selection.dead_reason:type_name -> carillon.storage.v1.DeadReason
+	92, // [92:92] is the sub-list for method output_type
+	92, // [92:92] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }
@@ -8376,13 +8624,14 @@ func file_carillon_storage_v1_records_proto_init() {
 	file_carillon_storage_v1_journal_proto_init()
 	file_carillon_storage_v1_split_proto_init()
 	file_carillon_storage_v1_records_proto_msgTypes[15].OneofWrappers = []any{}
+	file_carillon_storage_v1_records_proto_msgTypes[50].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_storage_v1_records_proto_rawDesc), len(file_carillon_storage_v1_records_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

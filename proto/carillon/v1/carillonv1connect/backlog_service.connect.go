@@ -36,6 +36,9 @@ const (
 	// BacklogServiceRetryExecutionProcedure is the fully-qualified name of the BacklogService's
 	// RetryExecution RPC.
 	BacklogServiceRetryExecutionProcedure = "/carillon.v1.BacklogService/RetryExecution"
+	// BacklogServiceRetryExecutionsProcedure is the fully-qualified name of the BacklogService's
+	// RetryExecutions RPC.
+	BacklogServiceRetryExecutionsProcedure = "/carillon.v1.BacklogService/RetryExecutions"
 	// BacklogServiceCancelExecutionsProcedure is the fully-qualified name of the BacklogService's
 	// CancelExecutions RPC.
 	BacklogServiceCancelExecutionsProcedure = "/carillon.v1.BacklogService/CancelExecutions"
@@ -53,6 +56,11 @@ type BacklogServiceClient interface {
 	// returned unchanged. It fails with not_found, or with failed_precondition if the execution has not run yet or has ended.
 	// In REST, the response body is the execution.
 	RetryExecution(context.Context, *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error)
+	// RetryExecutions makes the matching executions that wait for their next attempt ready now, each as RetryExecution would. It leaves
+	// suspended executions alone. It is a durable task. For example, in REST:
+	//
+	//	POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
+	RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error)
 	// CancelExecutions cancels the unfinished executions that match a filter, each as CancelExecution would. It is a durable
 	// task. For example, in REST:
 	//
@@ -62,6 +70,11 @@ type BacklogServiceClient interface {
 	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
 	// GroupDeadLetters counts a tenant's dead letters by cause. Errors that differ only in numbers, ids and email addresses are
 	// one group. The filter is that of RequeueDeadLetters and PurgeDeadLetters, so the call also previews them.
+	//
+	// With where, it also counts the executions that have failed and are still being retried, and groups by task, error type and location.
+	// For example, in REST:
+	//
+	//	GET /v1/dead-letters/groups?where.task=send_mail
 	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
 }
 
@@ -80,6 +93,12 @@ func NewBacklogServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			httpClient,
 			baseURL+BacklogServiceRetryExecutionProcedure,
 			connect.WithSchema(backlogServiceMethods.ByName("RetryExecution")),
+			connect.WithClientOptions(opts...),
+		),
+		retryExecutions: connect.NewClient[v1.RetryExecutionsRequest, v1.RetryExecutionsResponse](
+			httpClient,
+			baseURL+BacklogServiceRetryExecutionsProcedure,
+			connect.WithSchema(backlogServiceMethods.ByName("RetryExecutions")),
 			connect.WithClientOptions(opts...),
 		),
 		cancelExecutions: connect.NewClient[v1.CancelExecutionsRequest, v1.CancelExecutionsResponse](
@@ -106,6 +125,7 @@ func NewBacklogServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 // backlogServiceClient implements BacklogServiceClient.
 type backlogServiceClient struct {
 	retryExecution   *connect.Client[v1.RetryExecutionRequest, v1.RetryExecutionResponse]
+	retryExecutions  *connect.Client[v1.RetryExecutionsRequest, v1.RetryExecutionsResponse]
 	cancelExecutions *connect.Client[v1.CancelExecutionsRequest, v1.CancelExecutionsResponse]
 	deleteJobs       *connect.Client[v1.DeleteJobsRequest, v1.DeleteJobsResponse]
 	groupDeadLetters *connect.Client[v1.GroupDeadLettersRequest, v1.GroupDeadLettersResponse]
@@ -114,6 +134,11 @@ type backlogServiceClient struct {
 // RetryExecution calls carillon.v1.BacklogService.RetryExecution.
 func (c *backlogServiceClient) RetryExecution(ctx context.Context, req *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error) {
 	return c.retryExecution.CallUnary(ctx, req)
+}
+
+// RetryExecutions calls carillon.v1.BacklogService.RetryExecutions.
+func (c *backlogServiceClient) RetryExecutions(ctx context.Context, req *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error) {
+	return c.retryExecutions.CallUnary(ctx, req)
 }
 
 // CancelExecutions calls carillon.v1.BacklogService.CancelExecutions.
@@ -137,6 +162,11 @@ type BacklogServiceHandler interface {
 	// returned unchanged. It fails with not_found, or with failed_precondition if the execution has not run yet or has ended.
 	// In REST, the response body is the execution.
 	RetryExecution(context.Context, *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error)
+	// RetryExecutions makes the matching executions that wait for their next attempt ready now, each as RetryExecution would. It leaves
+	// suspended executions alone. It is a durable task. For example, in REST:
+	//
+	//	POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
+	RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error)
 	// CancelExecutions cancels the unfinished executions that match a filter, each as CancelExecution would. It is a durable
 	// task. For example, in REST:
 	//
@@ -146,6 +176,11 @@ type BacklogServiceHandler interface {
 	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
 	// GroupDeadLetters counts a tenant's dead letters by cause. Errors that differ only in numbers, ids and email addresses are
 	// one group. The filter is that of RequeueDeadLetters and PurgeDeadLetters, so the call also previews them.
+	//
+	// With where, it also counts the executions that have failed and are still being retried, and groups by task, error type and location.
+	// For example, in REST:
+	//
+	//	GET /v1/dead-letters/groups?where.task=send_mail
 	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
 }
 
@@ -160,6 +195,12 @@ func NewBacklogServiceHandler(svc BacklogServiceHandler, opts ...connect.Handler
 		BacklogServiceRetryExecutionProcedure,
 		svc.RetryExecution,
 		connect.WithSchema(backlogServiceMethods.ByName("RetryExecution")),
+		connect.WithHandlerOptions(opts...),
+	)
+	backlogServiceRetryExecutionsHandler := connect.NewUnaryHandler(
+		BacklogServiceRetryExecutionsProcedure,
+		svc.RetryExecutions,
+		connect.WithSchema(backlogServiceMethods.ByName("RetryExecutions")),
 		connect.WithHandlerOptions(opts...),
 	)
 	backlogServiceCancelExecutionsHandler := connect.NewUnaryHandler(
@@ -184,6 +225,8 @@ func NewBacklogServiceHandler(svc BacklogServiceHandler, opts ...connect.Handler
 		switch r.URL.Path {
 		case BacklogServiceRetryExecutionProcedure:
 			backlogServiceRetryExecutionHandler.ServeHTTP(w, r)
+		case BacklogServiceRetryExecutionsProcedure:
+			backlogServiceRetryExecutionsHandler.ServeHTTP(w, r)
 		case BacklogServiceCancelExecutionsProcedure:
 			backlogServiceCancelExecutionsHandler.ServeHTTP(w, r)
 		case BacklogServiceDeleteJobsProcedure:
@@ -201,6 +244,10 @@ type UnimplementedBacklogServiceHandler struct{}
 
 func (UnimplementedBacklogServiceHandler) RetryExecution(context.Context, *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.RetryExecution is not implemented"))
+}
+
+func (UnimplementedBacklogServiceHandler) RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.RetryExecutions is not implemented"))
 }
 
 func (UnimplementedBacklogServiceHandler) CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error) {

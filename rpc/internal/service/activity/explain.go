@@ -23,7 +23,8 @@ func (s *Service) ExplainJob(ctx context.Context, req *carillonv1.ExplainJobRequ
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	in := &explain.Input{NowMS: s.Clock.NowMS(), MayRead: guard.CallerOf(ctx).MayRead}
+	caller := guard.CallerOf(ctx)
+	in := &explain.Input{NowMS: s.Clock.NowMS(), MayRead: caller.MayRead, MayReadErrors: caller.SearchPermit(job.Tenant)}
 	var err error
 	if in.Situation, err = query.ReadSituation(ctx, s.Shards, job, req.ExecutionId, in.NowMS); errors.Is(err, query.ErrNoLeader) {
 		return s.explainNoLeader(s.Shards.ShardOf(job.Tenant, job.JobID))

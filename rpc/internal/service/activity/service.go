@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/throughput"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
@@ -76,13 +77,20 @@ func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailures
 	v.OptionalName("tenant", req.Tenant)
 	v.OptionalName("queue", req.Queue)
 	v.OptionalName("job_id", req.JobId)
-	q := fsm.FailureQuery{Tenant: cmp.Or(req.Tenant, limits.DefaultName), JobID: req.JobId, SinceMS: v.Instant("since", req.Since, s.Clock.NowMS())}
-	beforeMS := v.End("before", req.Before, q.SinceMS, s.Clock.NowMS())
+	nowMS := s.Clock.NowMS()
+	where := &storagev1.Selection{
+		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, JobId: req.JobId, SinceMs: v.Instant("since", req.Since, nowMS),
+	}
+	where.BeforeMs = v.End("before", req.Before, where.SinceMs, nowMS)
+	if req.Where != nil {
+		where = guard.LimitTaskFilter(ctx, v.Where(req.Where, nowMS))
+		v.OnlyWhere(req, where, "tenant", "queue", "job_id", "since", "before")
+	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, WithSummary: req.WithSummary}
-	page, next, err := query.ListFailures(ctx, s.Shards, q, req.Queue, beforeMS, paging)
+	page, next, err := query.ListFailures(ctx, s.Shards, where, paging)
 	if err != nil {
 		return nil, err
 	}

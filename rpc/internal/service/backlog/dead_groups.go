@@ -32,6 +32,13 @@ func (s *Service) GroupDeadLetters(
 		DeadBeforeMS: v.Instant("dead_before", req.DeadBefore, nowMS), ErrorContains: req.ErrorContains, DeadGroup: req.Group,
 		SequenceKey: req.SequenceKey,
 	}
+	if req.Where != nil {
+		where := v.Where(req.Where, nowMS)
+		v.OnlyWhere(req, where, "tenant", "queue", "job_id", "dead_before", "error_contains", "reason", "group", "sequence_key")
+		where.Failing = true
+		v.WhereMayMatch(where, "failing executions", func(storagev1.ExecutionState) bool { return true })
+		filter = fsm.FilterOf(guard.LimitTaskFilter(ctx, where))
+	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -43,11 +50,13 @@ func (s *Service) GroupDeadLetters(
 		defer release()
 	}
 	c := guard.CallerOf(ctx)
-	visible := func(e *storagev1.Execution) (counted, shown bool) {
-		queue := cmp.Or(e.Template.GetQueue(), access.All)
-		return c.MayRead(e.Tenant, queue), c.Effective.Allows(access.ReadPayloads, e.Tenant, queue)
-	}
-	dead, err := query.GroupDeadLetters(ctx, s.Shards, filter, query.CountMode{Exact: req.CountAll}, nowMS, visible)
+	dead, err := query.GroupDeadLetters(ctx, s.Shards, filter, query.Grouping{
+		CountMode: query.CountMode{Exact: req.CountAll}, ByLocation: req.ByLocation || req.Where != nil,
+		Access: func(queue string) (counted, shown bool) {
+			queue = cmp.Or(queue, access.All)
+			return c.MayRead(filter.Tenant, queue), c.Effective.Allows(access.ReadPayloads, filter.Tenant, queue)
+		},
+	}, nowMS)
 	if err != nil {
 		return nil, err
 	}

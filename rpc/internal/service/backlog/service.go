@@ -1,5 +1,5 @@
-// Package backlog implements BacklogService: it retries an execution early, cancels executions or deletes jobs by filter, and
-// groups dead letters.
+// Package backlog implements BacklogService: it retries executions early, cancels executions or deletes jobs by filter, and
+// groups failures.
 package backlog
 
 import (
@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/query"
@@ -28,6 +29,7 @@ const filterTaskWait = 2 * time.Second
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
+	Level  *propose.LevelGate
 	Shards propose.Client
 	Tasks  backend.TaskRunner
 	Clock  backend.Clock
@@ -72,10 +74,47 @@ func (s *Service) RetryExecution(ctx context.Context, req *carillonv1.RetryExecu
 	return &carillonv1.RetryExecutionResponse{Execution: convert.Execution(found.Row, req.Id, true)}, nil
 }
 
+func (s *Service) RetryExecutions(
+	ctx context.Context, req *carillonv1.RetryExecutionsRequest,
+) (*carillonv1.RetryExecutionsResponse, error) {
+	var v validate.Violations
+	if req.Where == nil {
+		v.Add("where", "is required")
+		return nil, v.Err()
+	}
+	where := s.taskWhere(&v, req.Where, req.All)
+	where.Suspended = cmp.Or(where.Suspended, new(false))
+	if len(where.States) == 0 {
+		where.States = []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}
+	}
+	v.WhereMayMatch(where, "executions that wait for a retry", func(state storagev1.ExecutionState) bool {
+		return state == storagev1.ExecutionState_EXECUTION_STATE_RETRYING && !where.GetSuspended()
+	})
+	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS, validate.TaskFilterOf(where), req, "")
+	if err != nil {
+		return nil, err
+	}
+	return &carillonv1.RetryExecutionsResponse{Task: task}, nil
+}
+
 func (s *Service) CancelExecutions(
 	ctx context.Context, req *carillonv1.CancelExecutionsRequest,
 ) (*carillonv1.CancelExecutionsResponse, error) {
-	task, err := s.runFilterTask(ctx, storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, req, req.Reason)
+	var v validate.Violations
+	var filter *storagev1.Filter
+	switch {
+	case req.Where == nil:
+		filter = v.TaskFilter(req.Filter)
+	case req.Filter != nil:
+		v.Add("where", "cannot be combined with filter")
+	default:
+		where := s.taskWhere(&v, req.Where, req.All)
+		v.WhereMayMatch(where, "unfinished executions", func(state storagev1.ExecutionState) bool {
+			return state < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+		})
+		filter = validate.TaskFilterOf(where)
+	}
+	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, filter, req, req.Reason)
 	if err != nil {
 		return nil, err
 	}
@@ -83,36 +122,50 @@ func (s *Service) CancelExecutions(
 }
 
 func (s *Service) DeleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequest) (*carillonv1.DeleteJobsResponse, error) {
-	task, err := s.runFilterTask(ctx, storagev1.TaskKind_TASK_KIND_DELETE_JOBS, req, "")
+	var v validate.Violations
+	filter := v.TaskFilter(req.Filter)
+	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_DELETE_JOBS, filter, req, "")
 	if err != nil {
 		return nil, err
 	}
 	return &carillonv1.DeleteJobsResponse{Task: task}, nil
 }
 
-// filterTaskRequest is what CancelExecutions and DeleteJobs have in common.
+// taskWhere validates and translates the field "where" of a task, which may select the whole tenant only if all is set.
+func (s *Service) taskWhere(v *validate.Violations, f *carillonv1.ExecutionFilter, all bool) *storagev1.Selection {
+	where := v.Where(f, s.Clock.NowMS())
+	if !all && validate.IsWholeTenant(where) {
+		v.Add("where", "is empty; give a filter, or set all to select the whole tenant")
+	}
+	return where
+}
+
+// filterTaskRequest is what RetryExecutions, CancelExecutions and DeleteJobs have in common.
 type filterTaskRequest interface {
-	GetFilter() *carillonv1.JobFilter
 	GetRequestId() string
 	GetDryRun() bool
 }
 
 // filterTaskTexts has the log message for each kind of task.
 var filterTaskTexts = map[storagev1.TaskKind]string{
+	storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS:  "executions retried",
 	storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS: "executions cancelled",
 	storagev1.TaskKind_TASK_KIND_DELETE_JOBS:       "jobs deleted",
 }
 
-// runFilterTask starts a task, or joins the one with the same request id, and returns its progress.
+// runFilterTask starts a task, or joins the one with the same request id, and returns its progress. v has the violations of the filter.
 func (s *Service) runFilterTask(
-	ctx context.Context, kind storagev1.TaskKind, req filterTaskRequest, reason string,
+	ctx context.Context, v validate.Violations, kind storagev1.TaskKind, filter *storagev1.Filter, req filterTaskRequest, reason string,
 ) (*carillonv1.Task, error) {
-	var v validate.Violations
 	v.Key("request_id", req.GetRequestId())
 	v.Text("reason", reason, limits.MaxReasonBytes)
-	filter := v.TaskFilter(req.GetFilter())
 	if err := v.Err(); err != nil {
 		return nil, err
+	}
+	if filter.Selection != nil {
+		if err := s.Level.RequireLevel(ctx, fsm.SelectionLevel, "selecting executions with where"); err != nil {
+			return nil, err
+		}
 	}
 	id := cmp.Or(req.GetRequestId(), ident.New())
 	start := &storagev1.StartTask{

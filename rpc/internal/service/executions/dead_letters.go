@@ -62,6 +62,8 @@ func (s *Service) deadLetters(
 	v.DeadGroup("group.id", group.GetId())
 	checkSequence(&v, req)
 	switch {
+	case req.GetWhere() != nil:
+		filter = nil
 	case group != nil && (len(ids) > 0 || req.GetFilter() != nil):
 		v.Add("group", "cannot be combined with execution_ids or filter; use group.filter to narrow it")
 	case group != nil && group.Id == "":
@@ -73,9 +75,14 @@ func (s *Service) deadLetters(
 	case len(ids) > limits.MaxDeadLetterIDs:
 		v.Add("execution_ids", "has %d ids; at most %d are allowed", len(ids), limits.MaxDeadLetterIDs)
 	}
-	selected := v.DeadLetterFilter(filter, s.Clock.NowMS())
+	selected := cmp.Or(s.deadWhere(&v, req), v.DeadLetterFilter(filter, s.Clock.NowMS()))
 	if err := v.Err(); err != nil {
 		return nil, err
+	}
+	if req.GetWhere() != nil {
+		if err := s.Level.RequireLevel(ctx, fsm.SelectionLevel, "selecting dead letters with where"); err != nil {
+			return nil, err
+		}
 	}
 	if group != nil {
 		if err := s.Level.Require(ctx, "selecting dead letters by group"); err != nil {
@@ -97,7 +104,7 @@ func (s *Service) deadLetters(
 		id = ident.New()
 	}
 	order.By, order.RequestId = req.GetRequestedBy(), id
-	if filter == nil {
+	if selected == nil {
 		task, err := s.deadLettersByID(ctx, kind, order, ids)
 		if task != nil && !shard.NothingDone(err) {
 			s.logDeadLetterRequest(kind, order, task, slog.Int("ids", len(ids)))
@@ -129,12 +136,27 @@ func (s *Service) deadLetters(
 	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || selected.DeadGroup != "",
-			"reason", selected.Reason.String(), "sequence_key", selected.SequenceKey))
+			"reason", selected.Reason.String(), "sequence_key", selected.SequenceKey, "where", selected.Selection != nil))
 	}
 	if err != nil {
 		return nil, err
 	}
 	return task, nil
+}
+
+// deadWhere validates and translates the field "where" of a requeue or a purge. It returns nil if that is not set.
+func (s *Service) deadWhere(v *validate.Violations, req validate.DeadLetterSelection) *storagev1.Filter {
+	if req.GetWhere() == nil {
+		return nil
+	}
+	if len(req.GetExecutionIds()) > 0 || req.GetFilter() != nil || req.GetGroup() != nil || req.GetSequence() != nil {
+		v.Add("where", "cannot be combined with execution_ids, filter, group or sequence")
+	}
+	where := v.Where(req.GetWhere(), s.Clock.NowMS())
+	v.WhereMayMatch(where, "dead letters", func(state storagev1.ExecutionState) bool {
+		return state == storagev1.ExecutionState_EXECUTION_STATE_DEAD && where.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP
+	})
+	return &storagev1.Filter{Tenant: where.Tenant, Queue: where.Queue, JobId: where.JobId, Selection: where}
 }
 
 func (s *Service) requireLevelForOrder(ctx context.Context, order *storagev1.DeadLetterOrder) error {

@@ -96,7 +96,7 @@ func (s *Service) blockedByFilter(ctx context.Context, f *storagev1.Filter) quer
 	defer cancel()
 	blocked, _ := query.BlockedByDeadLetters(ctx, s.Shards, fsm.ExecutionFilter{ // the purge itself reports an unavailable shard
 		Tenant: f.Tenant, Queue: f.Queue, JobID: f.JobId, Reason: f.Reason, DeadBeforeMS: f.BeforeMs, ErrorContains: f.ErrorContains,
-		DeadGroup: f.DeadGroup, SequenceKey: f.SequenceKey,
+		DeadGroup: f.DeadGroup, SequenceKey: f.SequenceKey, Selection: f.Selection,
 	})
 	return blocked
 }

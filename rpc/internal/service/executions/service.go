@@ -15,6 +15,7 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
+	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
@@ -64,6 +65,9 @@ func showExecution(found query.Execution, withResult bool) *carillonv1.Execution
 	shown := convert.Execution(found.Row, fsm.ExecutionID(found.Row), withResult)
 	if shown.JobSummary = found.Summary; withResult || found.Summary != nil {
 		shown.ItemValue = query.ItemValue(found.Row)
+	}
+	if found.Summary != nil {
+		shown.TaskName = fsm.TaskNameOf(found.Row).Name
 	}
 	shown.Payload = found.Payload
 	shown.BlockedCount, shown.BlockedJobIds = found.Blocked.Count, found.Blocked.JobIDs
@@ -138,6 +142,7 @@ func (s *Service) ListExecutions(
 	if isUnfinished && (req.NewestFirst || finishedSince != 0 || finishedBefore != 0) {
 		v.Add("state", "is not a final state, but only finished executions can be listed newest first or by time")
 	}
+	where := s.listedWhere(&v, req)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
@@ -150,6 +155,9 @@ func (s *Service) ListExecutions(
 	if filter.Tenant == "" {
 		filter.Tenant = limits.DefaultName
 	}
+	if where != nil {
+		filter = fsm.FilterOf(guard.LimitTaskFilter(ctx, where))
+	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary}
 	if req.NewestFirst {
 		return s.listFinished(ctx, filter, labels, req.Payloads, paging)
@@ -160,6 +168,22 @@ func (s *Service) ListExecutions(
 		return nil, err
 	}
 	return &carillonv1.ListExecutionsResponse{Executions: executions, NextPageToken: next}, nil
+}
+
+// listedWhere validates and translates the field "where" of a list. It returns nil if that is not set.
+func (s *Service) listedWhere(v *validate.Violations, req *carillonv1.ListExecutionsRequest) *storagev1.Selection {
+	if req.Where == nil {
+		return nil
+	}
+	where := v.Where(req.Where, s.Clock.NowMS())
+	v.OnlyWhere(req, where, "tenant", "job_id", "queue", "sequence_key", "state", "kind", "dead_reason", "dead_before", "error_contains",
+		"dead_group", "label", "finished_since", "finished_before", "handler", "suspended")
+	if req.NewestFirst {
+		v.WhereMayMatch(where, "finished executions", func(state storagev1.ExecutionState) bool {
+			return state >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+		})
+	}
+	return where
 }
 
 func (s *Service) listFinished(

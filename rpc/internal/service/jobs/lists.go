@@ -118,10 +118,20 @@ func (s *Service) GetJobHistory(
 	var v validate.Violations
 	ref := v.Job(req.Id, req.Tenant)
 	limit := v.PageSize(req.PageSize)
+	filter := fsm.ExecutionFilter{Tenant: ref.Tenant, JobID: ref.ID}
+	if req.Where != nil {
+		filter.Selection = v.Where(req.Where, s.Clock.NowMS())
+		if req.Where.Tenant != "" && req.Where.Tenant != ref.Tenant {
+			v.Add("where.tenant", "is not the tenant of the job")
+		}
+		filter.Selection.Tenant = ref.Tenant
+		guard.LimitTaskFilter(ctx, filter.Selection)
+	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	page, next, err := query.ListHistory(ctx, s.Shards, ref.Key(), query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale})
+	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
+	page, next, err := query.ListHistory(ctx, s.Shards, filter, req.NewestFirst, paging)
 	if err != nil {
 		return nil, err
 	}

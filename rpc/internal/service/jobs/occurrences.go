@@ -30,7 +30,7 @@ func (s *Service) ListOccurrences(
 	now := s.Clock.NowMS()
 	q := fsm.OccurrenceQuery{
 		Tenant: ref.Tenant, JobID: ref.ID, FromMS: v.Instant("from", req.From, now), ToMS: v.Instant("to", req.To, now),
-		AllKinds: req.AllKinds, NowMS: now,
+		AllKinds: req.AllKinds, NowMS: now, NewestFirst: req.NewestFirst,
 	}
 	if q.ToMS != 0 && q.ToMS < q.FromMS {
 		v.Add("to", "is before from")

@@ -3,10 +3,12 @@ package workers
 import (
 	"context"
 	"fmt"
+	"math"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -107,6 +109,8 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 	case r.GetFailed() != nil:
 		failed := r.GetFailed()
 		c.cmd.Outcome, c.cmd.Error = storagev1.Outcome_OUTCOME_FAILED, apierror.CutText(failed.Error, limits.MaxErrorBytes)
+		c.cmd.ErrorType = apierror.CutText(failed.ErrorType, limits.MaxErrorTypeBytes)
+		c.cmd.ErrorLocation = cutLocation(failed.ErrorLocation)
 		if failed.NonRetryable {
 			c.cmd.Outcome = storagev1.Outcome_OUTCOME_FAILED_FINAL
 		}
@@ -126,6 +130,12 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 		v.Add("outcome", "is required: one of succeeded, failed, snoozed, released")
 	}
 	c.err = v.Err()
+}
+
+// cutLocation keeps the end of an error's location, which has the file's name and the line.
+func cutLocation(location string) string {
+	repaired := apierror.CutText(location, math.MaxInt)
+	return string(truncate.Last([]byte(repaired), limits.MaxErrorLocationBytes))
 }
 
 // readLogs adds log lines to a report that has been read, unless it is invalid.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/internal/usertext"
 )
@@ -198,7 +200,7 @@ func (e *Email) compose(from *mail.Address, to []*mail.Address, m *Message) []by
 	for _, header := range []field{
 		{"From", from.String()},
 		{"To", strings.Join(recipients, ",\r\n ")},
-		{"Subject", strings.ReplaceAll(mime.QEncoding.Encode("utf-8", "[Carillon] "+m.exactSubject()), "?= =?", "?=\r\n =?")},
+		{"Subject", encodeHeader("[Carillon] " + m.exactSubject())},
 		{"Date", time.Now().Format(time.RFC1123Z)},
 		{"Message-ID", fmt.Sprintf("<%x@carillon.invalid>", id[:16])},
 		{"Auto-Submitted", "auto-generated"},
@@ -213,4 +215,25 @@ func (e *Email) compose(from *mail.Address, to []*mail.Address, m *Message) []by
 	_, _ = io.WriteString(body, m.Text()) // writing to a buffer cannot fail
 	_ = body.Close()
 	return b.Bytes()
+}
+
+// encodedWordBytes is how much text fits in an encoded word of 75 characters.
+const encodedWordBytes = 45
+
+// encodeHeader returns the value of a header that mail readers display as text. Package mime leaves printable ASCII as it is, even if
+// it looks like an encoded word, which a reader would then decode.
+func encodeHeader(text string) string {
+	if !strings.Contains(text, "=?") {
+		return strings.ReplaceAll(mime.QEncoding.Encode("utf-8", text), "?= =?", "?=\r\n =?")
+	}
+	var words []string
+	for text != "" {
+		end := min(len(text), encodedWordBytes)
+		for end < len(text) && end > encodedWordBytes-utf8.UTFMax && !utf8.RuneStart(text[end]) {
+			end--
+		}
+		words = append(words, "=?utf-8?b?"+base64.StdEncoding.EncodeToString([]byte(text[:end]))+"?=")
+		text = text[end:]
+	}
+	return strings.Join(words, "\r\n ")
 }

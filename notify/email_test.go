@@ -196,6 +196,19 @@ func TestJobTextStaysTextInEmail(t *testing.T) {
 	}
 }
 
+func TestANameThatLooksEncodedStaysTextInTheSubject(t *testing.T) {
+	server := startMailServer(t, Plaintext)
+	for _, name := range []string{"=?utf-8?q?x=0D=0Ay?=", "=?utf-8?b?eA==?=" + strings.Repeat("é€", 20)} {
+		m := &Message{Kind: Failed, Count: 1, Total: 1, JobID: "a", Recipients: []string{"ops@example.com"}}
+		m.title = name
+		check(t, server.email(t, EmailConfig{}).Send(t.Context(), m))
+		subject, err := new(mime.WordDecoder).DecodeHeader(server.next(t).header.Get("Subject"))
+		if err != nil || !strings.Contains(subject, name) {
+			t.Errorf("a reader shows %q as %q: %v", name, subject, err)
+		}
+	}
+}
+
 func TestRefusedRecipients(t *testing.T) {
 	server := startMailServer(t, Plaintext)
 	email := server.email(t, EmailConfig{})

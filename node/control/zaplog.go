@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 )
@@ -96,7 +97,17 @@ func (b zapBridge) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *za
 	return checked.AddCore(entry, b)
 }
 
+// isRepeatedPromotion reports whether a field holds the error for promoting a member that already votes. A learner repeats its request
+// until it has applied the promotion, which can be after the other members have.
+func isRepeatedPromotion(f zapcore.Field) bool {
+	err, _ := f.Interface.(error)
+	return errors.Is(err, membership.ErrMemberNotLearner)
+}
+
 func (b zapBridge) Write(entry zapcore.Entry, fields []zapcore.Field) error {
+	if slices.ContainsFunc(fields, isRepeatedPromotion) {
+		entry.Level = zapcore.DebugLevel
+	}
 	encoder := zapcore.NewMapObjectEncoder()
 	for _, f := range b.fields {
 		f.AddTo(encoder)

@@ -14,6 +14,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.uber.org/zap"
 )
 
 func TestEtcdStillHasEveryMessageThatIsRecognizedByItsText(t *testing.T) {
@@ -35,6 +38,16 @@ func TestEtcdStillHasEveryMessageThatIsRecognizedByItsText(t *testing.T) {
 	}
 	for _, literal := range missing {
 		t.Errorf("etcd no longer logs %s", literal)
+	}
+}
+
+func TestARepeatedPromotionIsNotLoggedAsAnError(t *testing.T) {
+	for cause, isLogged := range map[error]bool{membership.ErrMemberNotLearner: false, membership.ErrIDRemoved: true} {
+		var log bytes.Buffer
+		newZapLogger(slog.New(slog.NewTextHandler(&log, nil))).Error("Validation on configuration change failed", zap.Error(cause))
+		if (log.Len() > 0) != isLogged {
+			t.Errorf("for %v, the log has %q", cause, &log)
+		}
 	}
 }
 

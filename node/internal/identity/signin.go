@@ -166,10 +166,11 @@ func (s SignIn) renewal(idToken, subject, refreshToken string) string {
 // response, which can quote the request.
 func (s SignIn) explain(what string, err error) error {
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		if what == "renewal" && refused.ErrorCode == "invalid_grant" {
+		switch {
+		case isOutage(refused):
+		case what == "renewal" && refused.ErrorCode == "invalid_grant":
 			return errSessionEnded
-		}
-		if refused.ErrorCode != "" && refused.Response.StatusCode < http.StatusInternalServerError {
+		default:
 			return fmt.Errorf("the identity provider refused the %s with %.60q; if this happens again, check --oidc-client-id and "+
 				"--oidc-client-secret-file", what, refused.ErrorCode)
 		}
@@ -179,4 +180,11 @@ func (s SignIn) explain(what string, err error) error {
 		s.Provider.logger.Warn("cannot finish a sign-in at the OIDC issuer", "issuer", s.Provider.issuer.URL, "error", fmt.Sprintf("%.500s", err))
 	}
 	return errIssuerDown
+}
+
+// isOutage reports whether a failure says nothing about the request, which may therefore succeed later.
+func isOutage(refused *oauth2.RetrieveError) bool {
+	status := refused.Response.StatusCode
+	return status >= http.StatusInternalServerError || status == http.StatusTooManyRequests || status == http.StatusRequestTimeout ||
+		slices.Contains([]string{"", "temporarily_unavailable", "server_error", "slow_down"}, refused.ErrorCode)
 }

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -45,6 +46,29 @@ func TestARenewalRepeatsTheScopesUnlessTheProviderRefusesThem(t *testing.T) {
 		token, err := redeemRefreshToken(t.Context(), config, "kept")
 		if err != nil || token.AccessToken != want || token.RefreshToken != "kept" {
 			t.Errorf("%s: got %+v, %v", scope, token, err)
+		}
+	}
+}
+
+func TestOnlyARefusalOfTheRenewalItselfEndsASession(t *testing.T) {
+	s := SignIn{Provider: &Provider{issuer: &issuer{}, logger: quiet}}
+	for _, c := range []struct {
+		status   int
+		code     string
+		isOutage bool
+	}{
+		{http.StatusBadRequest, "invalid_grant", false},
+		{http.StatusUnauthorized, "invalid_client", false},
+		{http.StatusTooManyRequests, "too_many_requests", true},
+		{http.StatusTooManyRequests, "invalid_grant", true},
+		{http.StatusRequestTimeout, "timeout", true},
+		{http.StatusBadRequest, "temporarily_unavailable", true},
+		{http.StatusServiceUnavailable, "invalid_grant", true},
+		{http.StatusForbidden, "", true},
+	} {
+		err := s.explain("renewal", &oauth2.RetrieveError{Response: &http.Response{StatusCode: c.status}, ErrorCode: c.code})
+		if errors.Is(err, access.ErrUnverifiable) != c.isOutage {
+			t.Errorf("%d %s: got %v", c.status, c.code, err)
 		}
 	}
 }

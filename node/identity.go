@@ -34,6 +34,10 @@ func (n *Node) loadIdentityFiles() (err error) {
 	if security.AdminTokenFile == "" && n.cfg.mustEnforce() && n.isNewSingleNode() {
 		return identity.ErrNeedsAdminToken
 	}
+	if n.identity.admin.IsDisabled() && n.isNewSingleNode() { // nobody could create the first token
+		return fmt.Errorf("admin-token-file: %s is empty, but a new cluster needs a token of at least 16 characters; "+
+			"to make one: openssl rand -hex 32", security.AdminTokenFile)
+	}
 	n.identity.signIn = access.NoSignIn{}
 	for _, issuer := range security.issuers() {
 		provider, err := identity.NewProvider(issuer, n.logger)

@@ -21,6 +21,7 @@ const minAdminTokenChars = 16
 var (
 	adminPrincipal = &access.Principal{Name: "admin-token", Grants: []access.Grant{access.Unrestricted()}}
 	errNotAToken   = errors.New("write a token into it, for example with: openssl rand -hex 32")
+	errEmptyFile   = fmt.Errorf("is empty; %w", errNotAToken)
 )
 
 // AdminToken is the bearer token in --admin-token-file. Only its hash is kept, and only in memory. The zero value matches nothing.
@@ -30,18 +31,21 @@ type AdminToken struct {
 	hash atomic.Pointer[access.Hash]
 }
 
-// Load reads the token from path. It must be called at most once, before any other method.
+// Load reads the token from path. An empty regular file disables the token. It must be called at most once, before any other method.
 func (a *AdminToken) Load(path string) error {
-	hash, err := readAdminToken(path)
-	if err != nil {
-		return fmt.Errorf("admin-token-file: %w", err)
-	}
-	a.hash.Store(hash)
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
 		a.path = path
 	}
+	hash, err := readAdminToken(path)
+	if err != nil && (a.path == "" || !errors.Is(err, errEmptyFile)) {
+		return fmt.Errorf("admin-token-file: %w", err)
+	}
+	a.hash.Store(hash)
 	return nil
 }
+
+// IsDisabled reports whether there is a file, but no token in it.
+func (a *AdminToken) IsDisabled() bool { return a.path != "" && a.hash.Load() == nil }
 
 func readAdminToken(path string) (*access.Hash, error) {
 	text, err := readText(path, 4*maxBearerBytes)
@@ -58,6 +62,8 @@ func readAdminToken(path string) (*access.Hash, error) {
 func parseAdminToken(text string) (string, error) {
 	token := strings.TrimSpace(text)
 	switch chars := utf8.RuneCountInString(token); {
+	case chars == 0:
+		return "", errEmptyFile
 	case chars < minAdminTokenChars:
 		return "", fmt.Errorf("has %d characters, but needs at least %d; %w", chars, minAdminTokenChars, errNotAToken)
 	case len(token) > maxBearerBytes:
@@ -76,6 +82,9 @@ func (a *AdminToken) matches(hash *access.Hash) bool {
 // Run reads the file again every second until ctx ends. It compares content, because a replaced file can have the same size and
 // modification time.
 func (a *AdminToken) Run(ctx context.Context, logger *slog.Logger) error {
+	if a.IsDisabled() {
+		logger.Info("the admin token is disabled, because its file is empty", "file", a.path)
+	}
 	for a.path != "" && loop.NextTick(ctx, pollEvery) {
 		a.reload(logger)
 	}

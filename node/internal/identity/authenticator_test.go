@@ -33,7 +33,6 @@ func TestTheAdminTokenFileMayBeSavedByAnyEditor(t *testing.T) {
 		}
 	}
 	for content, want := range map[string]string{
-		"":                                    "needs at least 16",
 		"marker-15-chars\n":                   "needs at least 16",
 		"marker-first-line\nsecond-line":      "several lines",
 		strings.Repeat("m", maxBearerBytes):   "",
@@ -61,6 +60,21 @@ func TestReplacingTheAdminTokenFileRotatesTheTokenAndRemovingItDisablesIt(t *tes
 	must(t, os.Remove(path))
 	if admin.reload(quiet); admin.matches(&second) {
 		t.Fatal("the token works without its file")
+	}
+}
+
+func TestAnEmptyAdminTokenFileDisablesTheTokenUntilItIsFilled(t *testing.T) {
+	path, empty, later := filepath.Join(t.TempDir(), "token"), access.HashOf(""), access.HashOf("the-later-admin-token")
+	must(t, os.WriteFile(path, []byte(" \r\n"), 0o600))
+	var admin AdminToken
+	must(t, admin.Load(path))
+	if !admin.IsDisabled() || admin.matches(&empty) {
+		t.Fatal("the token is not disabled")
+	}
+	must(t, os.WriteFile(path, []byte("the-later-admin-token"), 0o600))
+	admin.reload(quiet)
+	if !admin.matches(&later) {
+		t.Fatal("the new token does not work")
 	}
 }
 

@@ -20,10 +20,10 @@ const noLeaderAlarm = "no-leader"
 var alarmGuides = map[string]alarmGuide{
 	noLeaderAlarm: {"Some shards have no leader",
 		"Their jobs wait, and nothing is lost. An election takes a few seconds. If this lasts, start the nodes that are down. " +
-			"Do not wipe a data directory to get a node started."},
+			"Do not wipe a data directory to get a node started. If a majority of the disks is lost, see `carillon cluster rescue` in the runbook."},
 	"node-silent": {"A node is unreachable",
-		"Its shards have new leaders if a majority is up. Start the node. If its disk is lost, start it with an empty data directory; " +
-			"do not restore it from a backup."},
+		"Its shards have new leaders if a majority is up. Start the node. If its disk is lost and every shard has a leader, start it " +
+			"with an empty data directory; do not restore it from a backup."},
 	"isolated": {"A node cannot reach a majority",
 		"The other nodes may still be serving. Open the console of one of them before you restart anything."},
 	"link-cut": {"Two nodes reach each other only through a third",
@@ -87,7 +87,7 @@ var alarmGuides = map[string]alarmGuide{
 	"oidc-issuer": {"The keys of an identity provider cannot be fetched",
 		"Known keys keep working until the node restarts. Check the provider, the network and the node's OIDC settings."},
 	"access-stale": {"A node may have missed revocations", "Restore its connection to the control plane, or stop it if a revocation is urgent."},
-	"token-expiry": {"An API token is about to expire", "Create a new token, give it to the caller, and revoke the old one."},
+	"token-expiry": {"An API token has expired or is about to", "Create a new token, give it to the caller, and revoke the old one."},
 	"denials": {"A caller is being denied repeatedly",
 		"Look for an expired token or a missing grant in the audit log. If the calls are not expected, revoke the token or block the address."},
 	"not-found": {"A caller asks for many things that do not exist",

@@ -74,7 +74,8 @@ func (a *Authenticator) bearer(ctx context.Context, records *snapshot, token str
 	}
 	// The time that the lookup takes depends only on the hash, which reveals nothing about a secret.
 	if known := records.byHash[hash]; known != nil {
-		if known.ExpiredAt(time.Now()) {
+		if now := time.Now(); known.ExpiredAt(now) {
+			a.expiredUses.note(known.Name, now)
 			return nil, fmt.Errorf("token %q expired at %s; ask an admin for a new one", known.Name, known.Expires.UTC().Format(time.RFC3339))
 		}
 		return a.markIfStale(&known.principal), nil

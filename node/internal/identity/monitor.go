@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -58,7 +59,14 @@ func (m *Monitor) updateAlarms(now time.Time) {
 			expiring = append(expiring, t.Name+" at "+t.Expires.UTC().Format(time.RFC3339))
 		}
 	}
-	m.Alarms.Set("token-expiry", len(expiring) > 0, "API tokens are about to expire: "+alarm.Join(expiring))
+	var problems []string
+	if names := m.Store.expiredUses.recent(now); len(names) > 0 {
+		problems = append(problems, "API tokens have expired but are still in use: "+alarm.Join(names))
+	}
+	if len(expiring) > 0 {
+		problems = append(problems, "API tokens are about to expire: "+alarm.Join(expiring))
+	}
+	m.Alarms.Set("token-expiry", len(problems) > 0, strings.Join(problems, "; "))
 }
 
 // yetToExpire returns the tokens that expire after now, earliest first.

@@ -2,7 +2,10 @@ package identity
 
 import (
 	"fmt"
+	"net/http"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,6 +32,29 @@ func TestTheExpiryAlarmCoversTheEndOfATokensLife(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestTheExpiryAlarmNamesAnExpiredTokenWhileItIsInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMonitor(t)
+		for _, name := range []string{"worker", "unused"} {
+			_, err := m.Store.CreateToken(t.Context(), access.Token{Name: name, Hash: access.HashOf(name), Expires: time.Now().Add(time.Hour)})
+			must(t, err)
+		}
+		time.Sleep(2 * time.Hour)
+		a := &Authenticator{Store: m.Store, Admin: &AdminToken{}}
+		if _, err := a.Authenticate(&http.Request{Header: http.Header{"Authorization": {"Bearer worker"}}}); err == nil {
+			t.Fatal("the expired token is accepted")
+		}
+		m.updateAlarms(time.Now().Add(expiredUseMemory - time.Second))
+		if alarms := m.Alarms.List(); len(alarms) != 1 || !strings.HasSuffix(alarms[0].Message, "still in use: worker") {
+			t.Errorf("while the token is in use, the alarms are %v", alarms)
+		}
+		m.updateAlarms(time.Now().Add(expiredUseMemory))
+		if alarms := m.Alarms.List(); len(alarms) != 0 {
+			t.Errorf("after its last use, the alarms are %v", alarms)
+		}
+	})
 }
 
 func TestTheNumberOfTokenMetricsIsLimited(t *testing.T) {

@@ -80,6 +80,8 @@ type Store struct {
 	hasOldNode atomic.Bool
 	// changing is a semaphore that keeps this node's changes from conflicting with each other.
 	changing chan struct{}
+	// expiredUses has the expired tokens with which this node is still being called.
+	expiredUses expiredUses
 
 	// mu serializes the replacement of current, and guards savedMode, the content of the mode file.
 	mu        sync.Mutex

@@ -123,7 +123,7 @@ func (c *cluster) spread(domainOf func(*v1.Node) string, add remedy) remedy {
 	case len(distinct(c.home, domainOf, func(n *v1.Node) bool { return !isGone(n) })) < fullGroup:
 		return add
 	case len(down) > 0:
-		return startNodes(down)
+		return c.startNodes(down)
 	case len(distinct(c.home, domainOf, func(n *v1.Node) bool { return !isGone(n) && !isDraining(n) })) < fullGroup:
 		return remedy{"let " + list(draining) + " take replicas again", "carillon cluster undrain " + draining[0]}
 	}

@@ -71,7 +71,7 @@ func (c *cluster) standbyRemedy() remedy {
 		return remedy{"start nodes in " + region + " with empty data directories, and with files from 'cluster init' or with --join", serveCommand}
 	}
 	if down := distinct(c.status.Nodes, nameOf, func(n *v1.Node) bool { return c.isInStandby(n) && c.reachable[n.Name] == nil }); len(down) > 0 {
-		return startNodes(down)
+		return c.startNodes(down)
 	}
 	return remedy{"wait for the standbys to catch up, and check the link between the regions if they do not", regionCommand}
 }

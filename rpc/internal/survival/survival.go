@@ -39,7 +39,13 @@ func reconfigure(status *v1.GetClusterResponse, initFlags, serveFlags string) st
 	return initCommand + " " + initFlags
 }
 
-func startNodes(names []string) remedy {
+// startNodes returns the remedy for nodes that are down. An empty directory is safe only while every group has a quorum, and so has
+// all acknowledged writes.
+func (c *cluster) startNodes(names []string) remedy {
+	if len(c.leaderless) > 0 || slices.ContainsFunc(c.groups, func(g group) bool { return len(g.working) <= g.voters/2 }) {
+		return remedy{"start or reconnect " + list(names) + " with their data, and wipe nothing; only if a majority of the disks is lost, " +
+			"run 'carillon cluster rescue' as the runbook describes", serveCommand}
+	}
 	return remedy{"start or reconnect " + list(names) + ", with an empty data directory if the disk is lost", serveCommand}
 }
 

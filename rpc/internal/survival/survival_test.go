@@ -52,6 +52,28 @@ func TestASingleNodeIsNotGivenCommandsThatNeedACluster(t *testing.T) {
 	}
 }
 
+func TestAnEmptyDirectoryIsAdvisedOnlyWhileThereIsAQuorum(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change    func(*fixture)
+		hasQuorum bool
+	}{
+		"one voter down":      {func(f *fixture) { f.stop(2) }, true},
+		"two voters down":     {func(f *fixture) { f.stop(1); f.stop(2); f.stop(3) }, false},
+		"a shard is not led":  {func(f *fixture) { f.stop(2); f.Shards[1].Established = false }, false},
+		"no control majority": {func(f *fixture) { f.stop(2); f.stop(4); f.controlVoters = 4 }, false},
+	} {
+		f := protected()
+		tc.change(f)
+		var remedies string
+		for _, s := range Assess(f.GetClusterResponse, f.controlVoters) {
+			remedies += s.Remedy + "\n"
+		}
+		if strings.Contains(remedies, "empty") != tc.hasQuorum || strings.Contains(remedies, "cluster rescue") == tc.hasQuorum {
+			t.Errorf("%s: the remedies are:\n%s", name, remedies)
+		}
+	}
+}
+
 func TestGapsFollowTheCurrentState(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change     func(*fixture)

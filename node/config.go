@@ -129,8 +129,10 @@ type Config struct {
 	Exit func(code int)
 	// TracerProvider, if set, records a span for each API call. The caller shuts it down after Run has returned.
 	TracerProvider trace.TracerProvider
-	// Logger receives the node's log. It is required.
+	// Logger receives the node's log. It is required. Every part of the node calls it, so its handler should not block.
 	Logger *slog.Logger
+	// DroppedLogLines, if set, returns how many lines Logger has dropped so far, for the metric carillon_log_dropped_total.
+	DroppedLogLines func() uint64
 }
 
 // DefaultConfig returns the configuration of a single node. It has the defaults of `carillon serve --shards 16`, so the number of

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/carillon-scheduler/carillon/internal/console"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
@@ -53,6 +55,11 @@ func (n *Node) serve(serving context.Context, s *services) {
 		Local: n.local, Plane: s.plane, Expander: s.expander, Admission: s.admission, Status: s.status, Verifier: s.verifier,
 		Zones: n.zones, Alarms: s.alarms,
 	})
+	if dropped := n.cfg.DroppedLogLines; dropped != nil {
+		collectors = append(collectors, prometheus.NewCounterFunc(prometheus.CounterOpts{
+			Name: "carillon_log_dropped_total", Help: "Lines of the node's own log that were dropped because they could not be written in time.",
+		}, func() float64 { return float64(dropped()) }))
+	}
 	if n.cfg.clustered() {
 		n.servePeers(s)
 		collectors = append(collectors, &observe.ClusterCollector{

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/bench"
+	"github.com/carillon-scheduler/carillon/cli/internal/child"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -116,7 +117,9 @@ func runBench(c *cli.Context) error {
 		return err
 	}
 	debug.SetGCPercent(benchGCPercent)
-	return bench.Run(c.Context, config, c.App.Writer)
+	ctx, stop := child.UntilHangup(c.Context)
+	defer stop()
+	return bench.Run(ctx, config, c.App.Writer)
 }
 
 // targetFlags returns the flags for the credentials of --target. There is no --addr, so that neither CARILLON_ADDR nor the current

@@ -58,7 +58,9 @@ func clusterLocalCommand() *cmd.Command {
 				return exit.Usagef(c, "--port must be 1 to %d, is %d", 65536-nodes, port)
 			}
 			l := &local{dir: c.String("data"), secure: c.Bool("secure"), environment: c.App.Writer, out: c.App.ErrWriter}
-			return l.run(c.Context, nodes, port, c.String("log-level"))
+			ctx, stop := child.UntilHangup(c.Context)
+			defer stop()
+			return l.run(ctx, nodes, port, c.String("log-level"))
 		}),
 	}
 }

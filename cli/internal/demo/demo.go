@@ -8,9 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/signal"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -49,8 +47,7 @@ func Command(program string) *cmd.Command {
 				return exit.Usagef(c, "--listen must be a loopback address such as 127.0.0.1:7070, because the demo has no authentication; is %q",
 					c.String("listen"))
 			}
-			// A closed terminal must not leave the server behind.
-			ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP)
+			ctx, stop := child.UntilHangup(c.Context)
 			defer stop()
 			return runDemo(ctx, c, program)
 		}),

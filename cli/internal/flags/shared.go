@@ -1,6 +1,7 @@
 package flags
 
 import (
+	"io"
 	"log/slog"
 	"os"
 	"os/user"
@@ -36,16 +37,19 @@ func NewPrinter(c *cli.Context) (*output.Printer, error) {
 }
 
 // NewLogger returns the logger to standard error that --log-level and --log-format select.
-func NewLogger(c *cli.Context) (*slog.Logger, error) {
+func NewLogger(c *cli.Context) (*slog.Logger, error) { return NewLoggerTo(c, c.App.ErrWriter) }
+
+// NewLoggerTo is NewLogger with another destination.
+func NewLoggerTo(c *cli.Context, out io.Writer) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.String("log-level"))); err != nil {
 		return nil, exit.Usagef(c, "--log-level must be debug, info, warn or error, is %q", c.String("log-level"))
 	}
 	switch format := c.String("log-format"); format {
 	case "text":
-		return output.NoticesOf(c).Logger(level), nil
+		return output.Notices{Err: out}.Logger(level), nil
 	case "json":
-		return slog.New(slog.NewJSONHandler(c.App.ErrWriter, &slog.HandlerOptions{Level: level})), nil
+		return slog.New(slog.NewJSONHandler(out, &slog.HandlerOptions{Level: level})), nil
 	default:
 		return nil, exit.Usagef(c, "--log-format must be text or json, is %q", format)
 	}

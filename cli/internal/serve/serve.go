@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -24,7 +25,11 @@ func Command() *cmd.Command { return command(func(string, node.Config) {}) }
 // Embed runs the serve command with the given arguments in this process, until ctx ends. It calls ready, which must not block, when the
 // node accepts calls.
 func Embed(ctx context.Context, args []string, stderr io.Writer, ready func(address string, config node.Config)) error {
-	app := cmd.NewApp(&cmd.Command{Name: "carillon", Subcommands: []*cmd.Command{command(ready)}}, node.Version, nil)
+	return runCommand(ctx, command(ready), args, stderr)
+}
+
+func runCommand(ctx context.Context, serve *cmd.Command, args []string, stderr io.Writer) error {
+	app := cmd.NewApp(&cmd.Command{Name: "carillon", Subcommands: []*cmd.Command{serve}}, node.Version, nil)
 	app.HelpName, app.Writer, app.ErrWriter = app.Name, stderr, stderr
 	return app.RunContext(ctx, append([]string{app.Name, "serve"}, args...))
 }
@@ -115,21 +120,52 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 				In(clock),
 		}, securityFlags(), archiveFlags(d.Archive))),
 		Customize:    withSettings,
-		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
-			config, err := nodeConfig(c)
-			if err != nil {
-				return err
-			}
-			restore, err := sizeMemory(c, &config, memory.ContainerLimit)
-			if err != nil {
-				return err
-			}
-			defer restore()
-			config.Ready = func(running *node.Running) { ready(running.Address, config) }
-			defer node.PaceCollector(c.Context)()
-			return runWithTraces(c, config)
-		}),
+		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error { return run(c, ready) }),
 	}
+}
+
+func run(c *cli.Context, ready func(address string, config node.Config)) error {
+	config, err := nodeConfig(c)
+	if err != nil {
+		return err
+	}
+	defer outliveTheLogReader()()
+	log := newLogQueue(c.App.ErrWriter)
+	go log.run(config.Logger)
+	defer log.close()
+	if config.Logger, err = flags.NewLoggerTo(c, log); err != nil {
+		return err
+	}
+	config.DroppedLogLines = log.dropped.Load
+	config.Exit = func(code int) {
+		log.close()
+		os.Exit(code)
+	}
+	restore, err := sizeMemory(c, &config, memory.ContainerLimit)
+	if err != nil {
+		return err
+	}
+	defer restore()
+	config.Ready = func(running *node.Running) { ready(running.Address, config) }
+	defer node.PaceCollector(c.Context)()
+	return runWithTraces(c, config)
+}
+
+// Check returns the error with which serve would refuse these arguments, or the settings in the file that they name. It starts
+// nothing. The settings may be meant for another machine, so it looks neither for the files that they name nor for S3 credentials.
+func Check(ctx context.Context, args []string) error {
+	checking := Command()
+	checking.Action = cmd.Plain(func(c *cli.Context) error {
+		config, err := readConfig(c)
+		if err != nil {
+			return err
+		}
+		if a := &config.Archive; strings.HasPrefix(a.To, "s3://") {
+			a.To, a.S3Endpoint, a.S3Region, a.S3Profile, a.S3UseRole = os.TempDir(), "", "", "", false
+		}
+		return validate(c, config)
+	})
+	return runCommand(ctx, checking, args, io.Discard)
 }
 
 // allowingEmpty lets every flag be empty, which is how a deployment template turns an option off. node.Config validates them.
@@ -141,6 +177,21 @@ func allowingEmpty(list []flags.Flag) []flags.Flag {
 }
 
 func nodeConfig(c *cli.Context) (node.Config, error) {
+	config, err := readConfig(c)
+	if err != nil {
+		return config, err
+	}
+	return config, validate(c, config)
+}
+
+func validate(c *cli.Context, config node.Config) error {
+	if err := config.Validate(); err != nil {
+		return exit.Usagef(c, "--%s", err)
+	}
+	return nil
+}
+
+func readConfig(c *cli.Context) (node.Config, error) {
 	config := node.DefaultConfig()
 	config.DataDir, config.Listen, config.Name = c.String("data"), c.String("listen"), c.String("name")
 	config.Advertise = c.String("advertise")
@@ -192,15 +243,8 @@ func nodeConfig(c *cli.Context) (node.Config, error) {
 	config.RaiseLevelAfter, config.PackLeaders = c.Duration("raise-level-after"), c.Bool("pack-leaders")
 	config.ShutdownTimeout, config.EtcdSocket = c.Duration("shutdown-timeout"), c.String("etcd-socket")
 	config.PprofListen, config.Connectors = c.String("pprof-listen"), connectorsOf(c)
-	logger, err := flags.NewLogger(c)
-	if err != nil {
-		return config, err
-	}
-	config.Logger, config.Exit = logger, os.Exit
-	if err := config.Validate(); err != nil {
-		return config, exit.Usagef(c, "--%s", err)
-	}
-	return config, nil
+	config.Logger, err = flags.NewLogger(c)
+	return config, err
 }
 
 // runWithTraces runs a node, and exports its traces if the environment asks for that. The last spans are sent after the node has stopped.

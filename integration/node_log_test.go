@@ -1,0 +1,63 @@
+package integration
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// serverWithLogPipe returns a server that is not started, whose log goes to a named pipe. The test holds both ends of the pipe.
+func serverWithLogPipe(t *testing.T) (s *server, pipe int) {
+	path := filepath.Join(t.TempDir(), "log")
+	if err := syscall.Mkfifo(path, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	pipe, err := syscall.Open(path, os.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s = &server{
+		t: t, dir: t.TempDir(), addr: freeAddr(t), http: newHTTPClient(), args: []string{"--shards", "1", "--log-level", "debug"},
+		env: []string{"LOG_PIPE=" + path}, prelude: `exec 2>"$LOG_PIPE"`,
+	}
+	t.Cleanup(s.kill)
+	return s, pipe
+}
+
+func TestANodeWorksAndStopsWhileNobodyReadsItsLog(t *testing.T) {
+	parallel(t)
+	s, pipe := serverWithLogPipe(t)
+	defer syscall.Close(pipe)
+	var err error
+	for err == nil {
+		_, err = syscall.Write(pipe, []byte{'\n'})
+	}
+	if !errors.Is(err, syscall.EAGAIN) {
+		t.Fatalf("fill the pipe: %v", err)
+	}
+	s.start()
+	if _, err := try(s.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)}}); err != nil {
+		t.Fatal(err)
+	}
+	s.stopCleanly()
+}
+
+func TestANodeOutlivesItsTerminalAndTheReaderOfItsLog(t *testing.T) {
+	parallel(t)
+	s, pipe := serverWithLogPipe(t)
+	s.start()
+	if err := syscall.Close(pipe); err != nil {
+		t.Fatal(err)
+	}
+	s.signal(syscall.SIGHUP)
+	await(t, "a line is dropped", func() bool {
+		_, _ = try(s.jobs().GetJob, &carillonv1.GetJobRequest{Id: "missing"}) // each call is logged
+		return s.metric("carillon_log_dropped_total") > 0
+	})
+	s.stopCleanly()
+}

@@ -73,6 +73,9 @@ func run(c *cli.Context, print *output.Printer) error {
 	if err != nil {
 		return err
 	}
+	if err := k.checkNodes(c.Context, after); err != nil {
+		return err
+	}
 	for _, name := range k.missing {
 		print.Warnf("the kit lacks %s, which its %s names; put it in %s and run the command again, or give it to each node yourself",
 			name, settingsFile, k.dir)

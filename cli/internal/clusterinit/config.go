@@ -21,12 +21,20 @@ const marker = "# Add this node's own settings below. 'carillon cluster init' ma
 // documentBoundary matches the lines that would start a second YAML document in the middle of a configuration.
 var documentBoundary = regexp.MustCompile(`(?m)^(---|\.\.\.|%YAML .*)[ \t\r]*(#.*)?$`)
 
-// configOf returns the generated part of a node's configuration. The kit's settings replace generated ones.
+// configOf returns the generated part of a node's configuration.
 func configOf(m member, l layout, k *kit) string {
 	var b strings.Builder
+	for _, setting := range generatedSettings(m, l, k) {
+		fmt.Fprintf(&b, "%s: %q\n", setting[0], setting[1])
+	}
+	return b.String() + "\n" + documentBoundary.ReplaceAllString(string(k.files[settingsFile]), "") + "\n"
+}
+
+// generatedSettings returns the keys and values that a node gets from the layout, except those that the kit's settings replace.
+func generatedSettings(m member, l layout, k *kit) (settings [][2]string) {
 	set := func(key, value string) {
 		if value != "" && !slices.ContainsFunc(k.settings, func(e configfile.Entry) bool { return e.Key == key }) {
-			fmt.Fprintf(&b, "%s: %q\n", key, value)
+			settings = append(settings, [2]string{key, value})
 		}
 	}
 	set("name", m.Name)
@@ -50,7 +58,7 @@ func configOf(m member, l layout, k *kit) string {
 	for _, option := range l.Archive.s3Options() {
 		set("archive-"+option[0], option[1])
 	}
-	return b.String() + "\n" + documentBoundary.ReplaceAllString(string(k.files[settingsFile]), "") + "\n"
+	return settings
 }
 
 // s3Options returns the names and values of the S3 flags that are set.

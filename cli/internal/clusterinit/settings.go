@@ -53,6 +53,20 @@ func parseAsServe(ctx context.Context, path string) error {
 	return app.RunContext(ctx, []string{app.Name, command.Name, "--config=" + path})
 }
 
+// checkNodes refuses settings with which a node of the layout would not start.
+func (k *kit) checkNodes(ctx context.Context, l layout) error {
+	for _, m := range l.members() {
+		args := []string{"--config=" + k.path(settingsFile)}
+		for _, setting := range generatedSettings(m, l, k) {
+			args = append(args, "--"+setting[0]+"="+setting[1])
+		}
+		if err := serve.Check(ctx, args); err != nil {
+			return fmt.Errorf("node %s would not start: %w", m.Name, err)
+		}
+	}
+	return nil
+}
+
 // loadNamedFiles loads the files that entries name as $CONFIG_DIR/NAME.
 func (k *kit) loadNamedFiles(entries []configfile.Entry) error {
 	prefix := configfile.Dir

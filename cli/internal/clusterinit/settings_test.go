@@ -2,6 +2,7 @@ package clusterinit
 
 import (
 	"maps"
+	"strings"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -28,6 +29,19 @@ func TestMistakesInTheSettingsReachNoNode(t *testing.T) {
 		initialize(t, "--node n4=127.0.0.1:4", c.code, "settings.yaml:1: "+c.message)
 		if !maps.Equal(readFiles(t), want) {
 			t.Errorf("%s: a refused run changed files", c.text)
+		}
+	}
+}
+
+func TestSettingsThatServeWouldRefuseReachNoNode(t *testing.T) {
+	newCluster(t)
+	for _, text := range []string{"log-level: warning", "cache-bytes: 1", "event-retention: 0s", "join: 127.0.0.1:9", "listen: nowhere"} {
+		write(t, "recovery-kit/settings.yaml", text)
+		want := readFiles(t)
+		key, _, _ := strings.Cut(text, ":")
+		initialize(t, "--node n4=127.0.0.1:4", exit.Usage, key+" is set by prod/recovery-kit/settings.yaml:1")
+		if !maps.Equal(readFiles(t), want) {
+			t.Errorf("%s: a refused run changed files", text)
 		}
 	}
 }

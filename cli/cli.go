@@ -74,7 +74,7 @@ func newApp(name string, dial connection.Dialer, words ...string) *cli.App {
 		Sections: []cmd.Section{
 			{Heading: "get started:", Names: "serve jobs work demo"},
 			{Heading: "schedule and deliver jobs:", Names: "apply schedule cron convert relay outbox"},
-			{Heading: "monitor and troubleshoot:", Names: "executions dead-letters workers throughput events notify"},
+			{Heading: "monitor and troubleshoot:", Names: "tasks executions dead-letters workers throughput events notify"},
 			{Heading: "limit and pause:", Names: "queues tenants pause"},
 			{Heading: "operate a cluster:", Names: "cluster backup region reconcile"},
 			{Heading: "secure a cluster:", Names: "auth tokens bindings certs encryption audit"},
@@ -92,6 +92,7 @@ func newApp(name string, dial connection.Dialer, words ...string) *cli.App {
 			jobfiles.ApplyCommand(),
 			jobs.Command(),
 			schedules.Command(),
+			activity.TasksCommand(),
 			executions.Command(),
 			deadletters.Command(),
 			queues.Command(),

@@ -46,3 +46,18 @@ func (c *Client) GetThroughput(
 ) (*carillonv1.GetThroughputResponse, error) {
 	return unary(ctx, c, standard, c.activity.GetThroughput, req)
 }
+
+// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task that the caller may read. Tasks that have
+// begun to fail or have become slower come first.
+func (c *Client) ListTaskFigures(
+	ctx context.Context, req *carillonv1.ListTaskFiguresRequest,
+) (*carillonv1.ListTaskFiguresResponse, error) {
+	return unary(ctx, c, standard, c.activity.ListTaskFigures, req)
+}
+
+// GetTaskFigures returns the figures of one task, with a time series and its slowest runs.
+func (c *Client) GetTaskFigures(
+	ctx context.Context, req *carillonv1.GetTaskFiguresRequest,
+) (*carillonv1.GetTaskFiguresResponse, error) {
+	return unary(ctx, c, standard, c.activity.GetTaskFigures, req)
+}

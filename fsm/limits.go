@@ -46,6 +46,8 @@ func requestedRows(c *storagev1.Command) int {
 		return bound.InlineResume
 	case c.PutAudit != nil:
 		return len(c.PutAudit.Records) * (MaxBatch / MaxAuditBatch)
+	case c.PutFigures != nil:
+		return len(c.PutFigures.Rows)
 	case c.Repair != nil:
 		return len(c.Repair.Rows) * (MaxBatch / MaxRepairRows)
 	default:

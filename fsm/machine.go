@@ -154,6 +154,8 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 		return m.settingsWriter.PutPauseRule(c.PutPauseRule)
 	case c.ForgetSettings != nil && m.tx.Meta.Level >= bound.ForgetSettingsLevel:
 		return m.settingsWriter.Forget(c.ForgetSettings)
+	case c.PutFigures != nil && m.tx.Meta.Level >= bound.FiguresLevel:
+		return Result{Refusal: admin.PutFigures(m.tx, c.PutFigures)}
 	case c.Housekeep != nil:
 		return m.sweeper.Sweep(c.Housekeep)
 	case c.RaiseLevel != nil:

@@ -107,6 +107,9 @@ var allowedCallers = map[protoreflect.Name][2]string{
 	"ListFailures":     {`{"tenant":"acme"}`, asViewer},
 	"GetThroughput":    {`{"tenant":"acme"}`, asViewer},
 
+	"ListTaskFigures": {`{"tenant":"acme"}`, asViewer},
+	"GetTaskFigures":  {`{"tenant":"acme","task":"mail.send"}`, asViewer},
+
 	"CreateQueue": {`{"queue":{"name":"acme.idle"}}`, asOperator},
 	"GetQueue":    {`{"name":"acme.idle"}`, asViewer + andStranger},
 	"ListQueues":  {`{}`, asViewer + andStranger},

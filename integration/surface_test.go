@@ -45,6 +45,8 @@ var commands = map[protoreflect.Name]string{
 	"ExplainJob":       "jobs explain",
 	"WaitJob":          "jobs wait", "ListWorkers": "workers list", "ListUpcomingRuns": "jobs upcoming", "ListFailures": "executions failures",
 	"GetThroughput":   "throughput",
+	"ListTaskFigures": "tasks list",
+	"GetTaskFigures":  "tasks get",
 	"GetUpcomingLoad": "jobs load",
 	"ReadEvents":      "events list", "CreateEventConsumer": "events consumers create", "GetEventConsumer": "events consumers get",
 	"ListEventConsumers": "events consumers list", "CommitEventConsumer": "events tail", "ResetEventConsumer": "events consumers reset",

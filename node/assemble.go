@@ -73,6 +73,7 @@ type services struct {
 	tenants     *maintenance.Tenants
 	tasks       *maintenance.Tasks
 	permits     *maintenance.Permits
+	figures     *maintenance.Figures
 	housekeeper *maintenance.Housekeeper
 	tombstones  *maintenance.Tombstones
 	levels      *maintenance.Levels
@@ -146,7 +147,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	}
 	n.assembleAdmin(s)
 	s.work.Gateway, s.work.Expander, s.work.Tasks, s.work.Housekeeper = s.gateway, s.expander, s.tasks, s.housekeeper
-	s.work.Tombstones = s.tombstones
+	s.work.Tombstones, s.work.Figures = s.tombstones, s.figures
 	s.work.Permits = s.permits
 	n.publicAPI = &apiBackend{
 		Mapper: n.local.Map, Proposer: s.gateway, Viewer: s.gateway, Poller: s.gateway, Admitter: s.admission,
@@ -253,7 +254,9 @@ func (n *Node) assembleMaintenance(s *services) error {
 		return err
 	}
 	failures := maintenance.NewFailures(n.logger)
-	s.collectors = append(s.collectors, failures)
+	taskMetrics := observe.NewTaskMetrics()
+	s.collectors = append(s.collectors, failures, taskMetrics)
+	s.figures = &maintenance.Figures{Local: n.local, Failures: failures, Counted: taskMetrics.Record}
 	s.settings = maintenance.NewSettings(s.plane, n.local, s.gateway, failures, n.logger)
 	s.tasks = maintenance.NewTasks(n.local, s.gateway, n.zones.Calendar(), s.clock.Notify, failures)
 	s.tenants = &maintenance.Tenants{Settings: s.settings, Tasks: s.tasks, Viewer: s.gateway}

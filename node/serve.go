@@ -37,6 +37,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 		{"permits", s.permits.Run},
 		{"tasks", s.tasks.Run},
 		{"tenant deletion", s.tenants.Run},
+		{"task figures", s.figures.Run},
 		{"housekeeping", s.housekeeper.Run},
 		{"deleted settings", s.tombstones.Run},
 		{"level", s.levels.Run},

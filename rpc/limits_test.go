@@ -522,6 +522,8 @@ func limitEdges() map[string][]edge {
 		"explained_journals": nil, "undeleted_journal": nil,
 		// Tested in queue_demand_test.go.
 		"queue_demand": nil,
+		// Tested in activity_tasks_test.go and package taskfigures.
+		"task_window": nil, "task_names": nil, "task_rows": nil,
 		// Tested in activity_throughput_test.go and package throughput.
 		"throughput_window": nil, "throughput_sources": nil,
 		"identity_share": nil,                   // see guard_pools_test.go

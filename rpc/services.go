@@ -154,6 +154,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.cluster.VerifyCluster), transport.Unary(s.cluster.GetClock), transport.Unary(s.cluster.AdvanceClock),
 
 		transport.Unary(s.activity.ListWorkers), transport.Unary(s.activity.ListUpcomingRuns), transport.Unary(s.activity.GetUpcomingLoad),
+		transport.Unary(s.activity.ListTaskFigures), transport.Unary(s.activity.GetTaskFigures),
 		transport.Unary(s.activity.WaitJob), transport.Unary(s.activity.ListFailures), transport.Unary(s.activity.ExplainJob),
 
 		transport.Unary(s.restores.GetQuarantine), transport.Unary(s.restores.ReleaseQuarantine),

@@ -68,6 +68,31 @@ groups:
         annotations:
           summary: "More than a quarter of the attempts in queue {{ $labels.queue }} fail."
           runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-queue-is-failing"
+      - alert: CarillonTaskFailing
+        expr: |
+          sum by (job, tenant, queue, task) (increase(carillon_task_runs_total{outcome=~"failed|timed_out|lost"}[15m])) >= 5
+          and
+            sum by (job, tenant, queue, task) (rate(carillon_task_runs_total{outcome=~"failed|timed_out|lost"}[15m]))
+            / sum by (job, tenant, queue, task) (rate(carillon_task_runs_total{outcome!~"cancelled|snoozed"}[15m])) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than a quarter of the runs of task {{ $labels.task }} fail."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-task-is-failing-or-slower"
+      # The mean of the last 15 minutes is compared with that of six hours, which end an hour ago.
+      - alert: CarillonTaskSlower
+        expr: |
+            sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_sum[15m]))
+            / sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_count[15m]))
+          > 0.1 + 3 *
+            sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_sum[6h] offset 1h))
+            / sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_count[6h] offset 1h))
+          and sum by (job, tenant, queue, task) (increase(carillon_task_run_seconds_count[15m])) >= 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Task {{ $labels.task }} takes more than three times as long as before."
+          runbook_url: "https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-task-is-failing-or-slower"
       # A queue's series appears at its first activity, possibly above 0, which increase() does not count.
       - alert: CarillonDeadLettersGrowing
         expr: |

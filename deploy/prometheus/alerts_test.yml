@@ -109,6 +109,44 @@ tests:
               summary: More than a quarter of the attempts in queue mail fail.
               runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-queue-is-failing
 
+  - name: a failing task is noticed beside a busy healthy one, and snoozes do not hide it
+    interval: 1m
+    input_series:
+      - {series: 'carillon_task_runs_total{job="carillon", tenant="t", queue="q", task="busy", outcome="succeeded"}', values: 0+1000x30}
+      - {series: 'carillon_task_runs_total{job="carillon", tenant="t", queue="q", task="busy", outcome="failed"}', values: 0+10x30}
+      - {series: 'carillon_task_runs_total{job="carillon", tenant="t", queue="q", task="broken", outcome="succeeded"}', values: 0+2x30}
+      - {series: 'carillon_task_runs_total{job="carillon", tenant="t", queue="q", task="broken", outcome="failed"}', values: 0+1x30}
+      - {series: 'carillon_task_runs_total{job="carillon", tenant="t", queue="q", task="broken", outcome="snoozed"}', values: 0+50x30}
+      - {series: 'carillon_task_runs_total{job="carillon", tenant="t", queue="q", task="rare", outcome="failed"}', values: 0x15 2x15}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: CarillonTaskFailing, exp_alerts: []}
+      - eval_time: 25m
+        alertname: CarillonTaskFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon, tenant: t, queue: q, task: broken}
+            exp_annotations:
+              summary: More than a quarter of the runs of task broken fail.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-task-is-failing-or-slower
+
+  - name: a task that has become slower is noticed, but not one that was always slow or is still quick
+    interval: 1m
+    input_series:
+      - {series: 'carillon_task_run_seconds_count{job="carillon", tenant="t", queue="q", task="slowed"}', values: 0+10x161}
+      - {series: 'carillon_task_run_seconds_sum{job="carillon", tenant="t", queue="q", task="slowed"}', values: 0+10x120 1250+50x40}
+      - {series: 'carillon_task_run_seconds_count{job="carillon", tenant="t", queue="q", task="steady"}', values: 0+10x161}
+      - {series: 'carillon_task_run_seconds_sum{job="carillon", tenant="t", queue="q", task="steady"}', values: 0+600x161}
+      - {series: 'carillon_task_run_seconds_count{job="carillon", tenant="t", queue="q", task="quick"}', values: 0+10x161}
+      - {series: 'carillon_task_run_seconds_sum{job="carillon", tenant="t", queue="q", task="quick"}', values: 0+0.1x120 12.5+0.5x40}
+    alert_rule_test:
+      - {eval_time: 120m, alertname: CarillonTaskSlower, exp_alerts: []}
+      - eval_time: 150m
+        alertname: CarillonTaskSlower
+        exp_alerts:
+          - exp_labels: {severity: warning, job: carillon, tenant: t, queue: q, task: slowed}
+            exp_annotations:
+              summary: Task slowed takes more than three times as long as before.
+              runbook_url: https://github.com/carillon-scheduler/carillon/blob/main/docs/operations/runbook.md#a-task-is-failing-or-slower
+
   - name: new dead letters count even in a new series, and old ones do not
     interval: 1m
     input_series:

@@ -291,6 +291,7 @@ func callViews(c *checker) {
 		"jobs/poll?payloadFormat=PAYLOAD_FORMAT_JSON", "jobs/poll/history", "jobs/report/occurrences?" + period, "schedules/zone-changes",
 		"executions", "executions?state=EXECUTION_STATE_DEAD&payloads=true", "dead-letters/groups", "workers", "upcoming", "upcoming/load",
 		"failures", "throughput", "reconciliation?" + period, "queues?allStates=true", "queues/mail/demand",
+		"task-figures", "task-figures/detail?task=(unnamed)",
 	} {
 		c.ok("GET /v1/"+path, "")
 	}

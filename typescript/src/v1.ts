@@ -27,6 +27,7 @@ export * from "./gen/carillon/v1/scaling_service_pb.js";
 export * from "./gen/carillon/v1/schedule_service_pb.js";
 export * from "./gen/carillon/v1/split_service_pb.js";
 export * from "./gen/carillon/v1/step_service_pb.js";
+export * from "./gen/carillon/v1/task_figures_pb.js";
 export * from "./gen/carillon/v1/tenant_service_pb.js";
 export * from "./gen/carillon/v1/throughput_pb.js";
 export * from "./gen/carillon/v1/undelete_service_pb.js";

@@ -1,4 +1,4 @@
-// Package activity implements the throughput and workers commands. Package cli mounts it. It starts no goroutines.
+// Package activity implements the tasks, throughput and workers commands. Package cli mounts it. It starts no goroutines.
 package activity
 
 import (

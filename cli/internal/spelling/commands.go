@@ -17,11 +17,11 @@ var Topics = map[string][]string{
 	"workflows": {"jobs create --steps-file FILE", "executions steps"},
 	"sequences": {"jobs create --sequence-key KEY", "executions list --sequence-key KEY"},
 	"retry":     retryCommands, "retries": retryCommands,
-	"tasks": {"jobs"}, "enqueue": {"jobs create"}, "submit": {"jobs create"}, "runs": {"executions"},
+	"handlers": {"tasks"}, "enqueue": {"jobs create"}, "submit": {"jobs create"}, "runs": {"executions"},
 	"run": {"serve", "work", "jobs trigger"}, "status": {"cluster status"}, "health": {"cluster status"},
 	"nodes": {"cluster status"}, "shards": {"cluster status"}, "dlq": {"dead-letters"}, "webhooks": {"relay"},
 	"login": {"contexts set"}, "config": {"contexts", "serve --config FILE"}, "users": {"tokens", "bindings"},
-	"stats": {"throughput"}, "metrics": {"throughput"}, "alerts": {"notify"}, "notifications": {"notify"},
+	"stats": {"throughput", "tasks"}, "metrics": {"throughput", "tasks"}, "alerts": {"notify"}, "notifications": {"notify"},
 	"crontab": {"cron"}, "benchmark": {"bench"}, "certificates": {"certs"}, "snapshots": {"backup"},
 }
 

@@ -51,7 +51,7 @@ func (sw *Sweeper) Sweep(c *storagev1.Housekeep) result.Result {
 	} else {
 		more = sw.Executions.ReorderReady(limit-removed) || more
 	}
-	removed += sw.Events.Trim(c)
+	removed += sw.Events.Trim(c) + removeExpiredFigures(sw.Tx)
 	return result.Result{Removed: removed, More: more}
 }
 
@@ -276,6 +276,9 @@ func HousekeepDue(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {
 		if key, _ := rows.First(r, expired.Start, expired.End); key != nil {
 			return true
 		}
+	}
+	if firstExpiredFigures(r, nowMS) != nil {
+		return true
 	}
 	if eventsMaxAgeMS <= 0 {
 		return false

@@ -153,6 +153,9 @@ const TimerWorkLevel = 5
 // all of the claim's picks, instead of making them ready.
 const PickedRunsLevel = 5
 
+// FiguresLevel is the level from which the event that ends an attempt has its task and its durations, and a shard stores figures per task.
+const FiguresLevel = 5
+
 // StepOutcomeLevel is the level from which a journal records the failures of functions and finishes several entries in order, and an
 // execution remembers its failed step and how far its handler had come.
 const StepOutcomeLevel = 5

@@ -84,6 +84,10 @@ func (c *checker) extendedRow() func(key, value []byte) {
 	var lastKey []byte
 	var index *storagev1.JournalIndex
 	return func(key, value []byte) {
+		if keys.IsFigures(key) {
+			c.figuresRow(key, value)
+			return
+		}
 		if !keys.IsJournal(key) {
 			c.recurringEntry(key, value)
 			return

@@ -30,12 +30,14 @@ type Log struct {
 	// leftWaiting is set from the removal of a one-shot job's waiting execution until it is
 	// written again or an event has reported the job's new state.
 	leftWaiting bool
+	// ended is the attempt that the next event of its execution reports.
+	ended endedAttempt
 }
 
 // BeginEntry forgets the previous entry.
 func (l *Log) BeginEntry() {
 	l.buffer.reset()
-	l.leftWaiting = false
+	l.leftWaiting, l.ended = false, endedAttempt{}
 }
 
 // Attribute names the request that causes the following events.
@@ -73,6 +75,9 @@ func (l *Log) Emit(t storagev1.EventType, e *storagev1.Execution) *storagev1.Eve
 	if n := len(e.Attempts); ev.Fencing == 0 && n > 0 {
 		// The lease that has just ended.
 		ev.Fencing, ev.Worker = e.Attempts[n-1].Fencing, e.Attempts[n-1].Worker
+	}
+	if l.ended.execution == e {
+		l.reportEnded(ev)
 	}
 	return ev
 }
@@ -123,6 +128,7 @@ func (l *Log) Trim(c *storagev1.Housekeep) int {
 	if l.Tx.HasJobFeatures() {
 		l.Tx.Meta.EventTrimmedMs = l.eventTime(trim - 1)
 	}
+	l.skipUncounted(trim)
 	l.Tx.DeleteRange(keys.Event(from), keys.Event(trim))
 	l.Tx.Meta.EventTrimmed = trim
 	return int(trim - from)

@@ -194,6 +194,7 @@ func (tr *Tracker) Record(e *storagev1.Execution, outcome storagev1.Outcome, mes
 		Number: e.Attempt, Fencing: e.Fencing, Worker: e.Worker, StartedMs: e.LeasedMs, EndedMs: tr.Tx.Meta.ClockMs,
 		Outcome: outcome, Error: message, Digest: digest,
 	}
+	tr.Events.NoteAttemptEnded(e, at)
 	if len(e.Attempts) >= bound.MaxKeptAttempts {
 		e.Attempts = append(e.Attempts[:bound.MaxKeptAttempts/2], e.Attempts[bound.MaxKeptAttempts/2+1:]...)
 	}

@@ -81,10 +81,11 @@ const (
 	MethodPostponed = 'o'
 )
 
-// Subkinds of KindExtended: the index of recurring jobs, and journals.
+// Subkinds of KindExtended: the index of recurring jobs, journals, and the figures per task.
 const (
 	ExtendedRecurring = 'r'
 	ExtendedJournal   = 'j'
+	ExtendedFigures   = 'f'
 )
 
 // Subkinds of permit rows.

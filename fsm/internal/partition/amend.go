@@ -36,6 +36,8 @@ func Amend(s rows.State, backupMS int64, nowMicros uint64) error {
 // an old backup follows the current rules.
 func markRestored(m *storagev1.Meta, backupMS int64, nowMicros uint64) {
 	rows.RaiseLevel(m, bound.MaxLevel)
+	m.FiguresOffset, m.FiguresBatchEnd, m.FiguresCursor = m.EventOffset, 0, nil // a backup has no events
+	rows.NoteFiguresMissing(m, 0, int64(nowMicros/1000))
 	m.Fencing, m.Incarnation, m.History = nowMicros, nowMicros, nowMicros
 	m.Quarantine, m.Released = &storagev1.Quarantine{BackupMs: backupMS, RestoredMs: int64(nowMicros / 1000)}, nil
 }

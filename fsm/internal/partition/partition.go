@@ -33,7 +33,7 @@ var ErrCountersAhead = errors.New("the clock is behind the numbers that the clus
 //   - Audit records and lifetime counters go to one target, the source's heir, so that
 //     sums over the cluster do not change.
 //   - Gauges and usage are counted again, and every lease gets a timer of its own.
-//   - Events, permits, grants and token buckets are dropped, and so is the state of splits.
+//   - Events, figures, permits, grants and token buckets are dropped, and so is the state of splits.
 //
 // It keeps only settings and bulk tasks in memory, and is not safe for concurrent use.
 // After an error the targets must be discarded.
@@ -171,7 +171,7 @@ func (p *Partition) add(s *source, key, value []byte) error {
 func isDroppedRow(key []byte) bool {
 	const subkind = 1 + 8 // of timers and expiry rows, after their time
 	switch {
-	case key[0] == keys.KindEvent, key[0] == keys.KindPermit:
+	case key[0] == keys.KindEvent, key[0] == keys.KindPermit, keys.IsFigures(key):
 		return true
 	case len(key) <= subkind:
 		return false

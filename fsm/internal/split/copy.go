@@ -183,7 +183,7 @@ func (m *mirror) Delete(key []byte) {
 	m.State.Delete(key)
 }
 
-// DeleteRange leaves the gauges alone. Apply removes only events, history, payloads, logs and the
+// DeleteRange leaves the gauges alone. Apply removes only events, figures, history, payloads, logs and the
 // rows of runs by range, and no gauge counts those.
 func (m *mirror) DeleteRange(start, end []byte) {
 	if m.isCopied(start) {

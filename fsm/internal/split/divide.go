@@ -9,7 +9,7 @@
 //     rows, idempotency records and backfills. Grants go by the slot of their limit.
 //   - Both children get the settings, pause timers and per-key token buckets. They also share the
 //     lease timers, each of which covers a range of fencing numbers and skips those that are absent.
-//   - The heir alone gets events and audit records.
+//   - The heir alone gets events, figures and audit records.
 //   - Both get bulk tasks, usage and permits, changed so that no sum over the cluster grows.
 //
 // [Views] evaluates the function on demand, and a [Copy] stores its result while the parent runs.

@@ -168,7 +168,7 @@ func (m meteredState) Delete(key []byte) {
 }
 
 func (m meteredState) DeleteRange(start, end []byte) {
-	if start[0] != keys.KindEvent {
+	if start[0] != keys.KindEvent && !keys.IsFigures(start) {
 		m.Scan(start, end, func(key, value []byte) bool {
 			m.count(key, value, -1)
 			return true

@@ -20,6 +20,7 @@ const (
 	workPermits      = "permits"
 	workHousekeeping = "housekeeping"
 	workLevels       = "level"
+	workFigures      = "task_figures"
 )
 
 var failuresMetric = prometheus.NewDesc("carillon_maintenance_failures_total", "Failed attempts at background work.", []string{"work"}, nil)
@@ -38,7 +39,9 @@ type Failures struct {
 func NewFailures(logger *slog.Logger) *Failures {
 	return &Failures{
 		logger: logger, warnedAt: map[string]time.Time{},
-		counts: map[string]uint64{workSettings: 0, workTenants: 0, workTasks: 0, workPermits: 0, workHousekeeping: 0, workLevels: 0},
+		counts: map[string]uint64{
+			workSettings: 0, workTenants: 0, workTasks: 0, workPermits: 0, workHousekeeping: 0, workLevels: 0, workFigures: 0,
+		},
 	}
 }
 

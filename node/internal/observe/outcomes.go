@@ -61,20 +61,22 @@ type durations struct {
 	sumMS   int64
 }
 
-func (d *durations) observe(bounds []float64, ms int64) {
+func (d *durations) observe(bounds []float64, ms int64) { d.observeMany(bounds, ms, 1) }
+
+func (d *durations) observeMany(bounds []float64, ms int64, count uint64) {
 	ms = max(ms, 0)
 	bucket, _ := slices.BinarySearch(bounds, float64(ms)/1000)
-	d.buckets[bucket]++
-	d.sumMS += ms
+	d.buckets[bucket] += count
+	d.sumMS += ms * int64(count)
 }
 
-func (d *durations) metric(desc *prometheus.Desc, bounds []float64, s tenantQueue) prometheus.Metric {
+func (d *durations) metric(desc *prometheus.Desc, bounds []float64, labels ...string) prometheus.Metric {
 	cumulative, count := make(map[float64]uint64, len(bounds)), uint64(0)
 	for i, bound := range bounds {
 		count += d.buckets[i]
 		cumulative[bound] = count
 	}
-	return prometheus.MustNewConstHistogram(desc, count+d.buckets[len(bounds)], float64(d.sumMS)/1000, cumulative, s.tenant, s.queue)
+	return prometheus.MustNewConstHistogram(desc, count+d.buckets[len(bounds)], float64(d.sumMS)/1000, cumulative, labels...)
 }
 
 type tenantQueue struct{ tenant, queue string }
@@ -162,7 +164,7 @@ func (o *outcomes) Collect(out chan<- prometheus.Metric) {
 		for i, n := range s.ended {
 			out <- prometheus.MustNewConstMetric(descQueueAttempts, prometheus.CounterValue, float64(n), s.of.tenant, s.of.queue, outcomeLabels[i])
 		}
-		out <- s.lateness.metric(descQueueLateness, latenessBounds[:], s.of)
-		out <- s.run.metric(descQueueRun, runBounds[:], s.of)
+		out <- s.lateness.metric(descQueueLateness, latenessBounds[:], s.of.tenant, s.of.queue)
+		out <- s.run.metric(descQueueRun, runBounds[:], s.of.tenant, s.of.queue)
 	}
 }

@@ -56,6 +56,8 @@ type Work struct {
 	Gateway *gateway.Gateway
 	// Expander and Tasks must be idle before a virtual clock takes its next step.
 	Expander, Tasks interface{ Idle() bool }
+	// Figures counts the events of an advance before retention removes them.
+	Figures interface{ Count(context.Context) }
 	// Housekeeper applies retention at the end of an advance.
 	Housekeeper interface{ RemoveExpired(context.Context) error }
 	// Tombstones does the same for deleted settings.

@@ -182,6 +182,7 @@ func (v *Virtual) advanceToGoal(ctx context.Context) error {
 			return err
 		}
 	}
+	v.Figures.Count(ctx)
 	v.Tombstones.RemoveExpired(ctx)
 	if err := v.Housekeeper.RemoveExpired(ctx); err != nil {
 		return err

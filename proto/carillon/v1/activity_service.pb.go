@@ -1202,7 +1202,7 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ecarillon/v1/task_figures.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
@@ -1304,7 +1304,8 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x14WORKER_STATE_WAITING\x10\x01\x12\x15\n" +
 	"\x11WORKER_STATE_BUSY\x10\x02\x12\x15\n" +
 	"\x11WORKER_STATE_IDLE\x10\x03\x12\x17\n" +
-	"\x13WORKER_STATE_ABSENT\x10\x042\xed\a\n" +
+	"\x13WORKER_STATE_ABSENT\x10\x042\xa3\n" +
+	"\n" +
 	"\x0fActivityService\x12j\n" +
 	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"$ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12\x8a\x01\n" +
 	"\n" +
@@ -1313,7 +1314,9 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"3ڙ*\x1b\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12\x96\x01\n" +
 	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"8ڙ*\x1b\b\x02\x10\x04\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12\x8e\x01\n" +
 	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"9ڙ*!\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
-	"executionsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12\x95\x01\n" +
+	"executionsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12\x96\x01\n" +
+	"\x0fListTaskFigures\x12#.carillon.v1.ListTaskFiguresRequest\x1a$.carillon.v1.ListTaskFiguresResponse\"8ڙ*\x1c\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\x05tasksP\x01\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/task-figures\x12\x9a\x01\n" +
+	"\x0eGetTaskFigures\x12\".carillon.v1.GetTaskFiguresRequest\x1a#.carillon.v1.GetTaskFiguresResponse\"?ڙ*\x1c\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x05tasksP\x01\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/task-figures/detail\x12\x95\x01\n" +
 	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"=ڙ*#\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\n" +
 	"throughput@\x01P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughput\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
@@ -1356,9 +1359,13 @@ var file_carillon_v1_activity_service_proto_goTypes = []any{
 	(Outcome)(0),                     // 21: carillon.v1.Outcome
 	(ExecutionState)(0),              // 22: carillon.v1.ExecutionState
 	(*GetUpcomingLoadRequest)(nil),   // 23: carillon.v1.GetUpcomingLoadRequest
-	(*GetThroughputRequest)(nil),     // 24: carillon.v1.GetThroughputRequest
-	(*GetUpcomingLoadResponse)(nil),  // 25: carillon.v1.GetUpcomingLoadResponse
-	(*GetThroughputResponse)(nil),    // 26: carillon.v1.GetThroughputResponse
+	(*ListTaskFiguresRequest)(nil),   // 24: carillon.v1.ListTaskFiguresRequest
+	(*GetTaskFiguresRequest)(nil),    // 25: carillon.v1.GetTaskFiguresRequest
+	(*GetThroughputRequest)(nil),     // 26: carillon.v1.GetThroughputRequest
+	(*GetUpcomingLoadResponse)(nil),  // 27: carillon.v1.GetUpcomingLoadResponse
+	(*ListTaskFiguresResponse)(nil),  // 28: carillon.v1.ListTaskFiguresResponse
+	(*GetTaskFiguresResponse)(nil),   // 29: carillon.v1.GetTaskFiguresResponse
+	(*GetThroughputResponse)(nil),    // 30: carillon.v1.GetThroughputResponse
 }
 var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	14, // 0: carillon.v1.WaitJobRequest.wait:type_name -> google.protobuf.Duration
@@ -1389,16 +1396,20 @@ var file_carillon_v1_activity_service_proto_depIdxs = []int32{
 	8,  // 25: carillon.v1.ActivityService.ListUpcomingRuns:input_type -> carillon.v1.ListUpcomingRunsRequest
 	23, // 26: carillon.v1.ActivityService.GetUpcomingLoad:input_type -> carillon.v1.GetUpcomingLoadRequest
 	11, // 27: carillon.v1.ActivityService.ListFailures:input_type -> carillon.v1.ListFailuresRequest
-	24, // 28: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
-	2,  // 29: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
-	4,  // 30: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
-	6,  // 31: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
-	9,  // 32: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
-	25, // 33: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
-	12, // 34: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
-	26, // 35: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
-	29, // [29:36] is the sub-list for method output_type
-	22, // [22:29] is the sub-list for method input_type
+	24, // 28: carillon.v1.ActivityService.ListTaskFigures:input_type -> carillon.v1.ListTaskFiguresRequest
+	25, // 29: carillon.v1.ActivityService.GetTaskFigures:input_type -> carillon.v1.GetTaskFiguresRequest
+	26, // 30: carillon.v1.ActivityService.GetThroughput:input_type -> carillon.v1.GetThroughputRequest
+	2,  // 31: carillon.v1.ActivityService.WaitJob:output_type -> carillon.v1.WaitJobResponse
+	4,  // 32: carillon.v1.ActivityService.ExplainJob:output_type -> carillon.v1.ExplainJobResponse
+	6,  // 33: carillon.v1.ActivityService.ListWorkers:output_type -> carillon.v1.ListWorkersResponse
+	9,  // 34: carillon.v1.ActivityService.ListUpcomingRuns:output_type -> carillon.v1.ListUpcomingRunsResponse
+	27, // 35: carillon.v1.ActivityService.GetUpcomingLoad:output_type -> carillon.v1.GetUpcomingLoadResponse
+	12, // 36: carillon.v1.ActivityService.ListFailures:output_type -> carillon.v1.ListFailuresResponse
+	28, // 37: carillon.v1.ActivityService.ListTaskFigures:output_type -> carillon.v1.ListTaskFiguresResponse
+	29, // 38: carillon.v1.ActivityService.GetTaskFigures:output_type -> carillon.v1.GetTaskFiguresResponse
+	30, // 39: carillon.v1.ActivityService.GetThroughput:output_type -> carillon.v1.GetThroughputResponse
+	31, // [31:40] is the sub-list for method output_type
+	22, // [22:31] is the sub-list for method input_type
 	22, // [22:22] is the sub-list for extension type_name
 	22, // [22:22] is the sub-list for extension extendee
 	0,  // [0:22] is the sub-list for field type_name
@@ -1413,6 +1424,7 @@ func file_carillon_v1_activity_service_proto_init() {
 	file_carillon_v1_explanation_proto_init()
 	file_carillon_v1_load_proto_init()
 	file_carillon_v1_options_proto_init()
+	file_carillon_v1_task_figures_proto_init()
 	file_carillon_v1_throughput_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

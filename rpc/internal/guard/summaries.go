@@ -53,3 +53,17 @@ func (c *Caller) SearchPermit(tenant string) func(queue string) bool {
 		return !isHidden
 	}
 }
+
+// TaskNamePermit returns a function that reports whether a response may name the handlers and commands of a tenant's queue. Each queue is
+// decided and audited once. The function is not safe for concurrent use.
+func (c *Caller) TaskNamePermit() func(tenant, queue string) bool {
+	decided := map[[2]string]bool{}
+	return func(tenant, queue string) bool {
+		isAllowed, ok := decided[[2]string{tenant, queue}]
+		if !ok {
+			isAllowed = c.SearchPermit(tenant)(queue)
+			decided[[2]string{tenant, queue}] = isAllowed
+		}
+		return isAllowed
+	}
+}

@@ -20,7 +20,7 @@ func needsNoFilter(res proto.Message) bool {
 	// The handler checks each item.
 	case *v1.ReadEventsResponse, *v1.CreateEventConsumerResponse, *v1.GetEventConsumerResponse, *v1.ListEventConsumersResponse,
 		*v1.CommitEventConsumerResponse, *v1.ResetEventConsumerResponse, *v1.DeleteEventConsumerResponse, *v1.ListPauseRulesResponse,
-		*v1.ReconcileResponse:
+		*v1.ReconcileResponse, *v1.ListTaskFiguresResponse, *v1.GetTaskFiguresResponse:
 	// The call's rule needs a grant for the tenants and queues that the response describes.
 	case *v1.PreviewResumeResponse, *v1.ListZoneChangesResponse, *v1.GetUpcomingLoadResponse, *v1.GetThroughputResponse,
 		*v1.CreateQueueResponse, *v1.UpdateQueueResponse, *v1.DeleteQueueResponse, *v1.CreatePauseRuleResponse,

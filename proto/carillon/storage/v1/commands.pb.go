@@ -207,8 +207,10 @@ type Command struct {
 	JournalWrites  *JournalWrites  `protobuf:"bytes,91,opt,name=journal_writes,json=journalWrites,proto3" json:"journal_writes,omitempty"`
 	Signal         *Signal         `protobuf:"bytes,92,opt,name=signal,proto3" json:"signal,omitempty"`
 	ForgetSettings *ForgetSettings `protobuf:"bytes,93,opt,name=forget_settings,json=forgetSettings,proto3" json:"forget_settings,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Level 5.
+	PutFigures    *PutFigures `protobuf:"bytes,110,opt,name=put_figures,json=putFigures,proto3" json:"put_figures,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
@@ -531,6 +533,13 @@ func (x *Command) GetSignal() *Signal {
 func (x *Command) GetForgetSettings() *ForgetSettings {
 	if x != nil {
 		return x.ForgetSettings
+	}
+	return nil
+}
+
+func (x *Command) GetPutFigures() *PutFigures {
+	if x != nil {
+		return x.PutFigures
 	}
 	return nil
 }
@@ -4068,7 +4077,7 @@ var File_carillon_storage_v1_commands_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/journal.proto\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\x1a\"carillon/storage/v1/undelete.proto\"\xaf\x01\n" +
+	"\"carillon/storage/v1/commands.proto\x12\x13carillon.storage.v1\x1a!carillon/storage/v1/figures.proto\x1a!carillon/storage/v1/journal.proto\x1a$carillon/storage/v1/quarantine.proto\x1a!carillon/storage/v1/records.proto\x1a carillon/storage/v1/repair.proto\x1a\x1fcarillon/storage/v1/split.proto\x1a\"carillon/storage/v1/undelete.proto\"\xaf\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x128\n" +
@@ -4077,7 +4086,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"everywhere\x18\x04 \x01(\x04R\n" +
 	"everywhere\x12\x1d\n" +
 	"\n" +
-	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xea\x14\n" +
+	"resumed_ms\x18\x05 \x01(\x03R\tresumedMs\"\xac\x15\n" +
 	"\aCommand\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\tR\trequestId\x12\x19\n" +
@@ -4137,7 +4146,9 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rundelete_jobs\x18Z \x01(\v2!.carillon.storage.v1.UndeleteJobsR\fundeleteJobs\x12I\n" +
 	"\x0ejournal_writes\x18[ \x01(\v2\".carillon.storage.v1.JournalWritesR\rjournalWrites\x123\n" +
 	"\x06signal\x18\\ \x01(\v2\x1b.carillon.storage.v1.SignalR\x06signal\x12L\n" +
-	"\x0fforget_settings\x18] \x01(\v2#.carillon.storage.v1.ForgetSettingsR\x0eforgetSettings\"\xc1\x01\n" +
+	"\x0fforget_settings\x18] \x01(\v2#.carillon.storage.v1.ForgetSettingsR\x0eforgetSettings\x12@\n" +
+	"\vput_figures\x18n \x01(\v2\x1f.carillon.storage.v1.PutFiguresR\n" +
+	"putFigures\"\xc1\x01\n" +
 	"\x0eForgetSettings\x12:\n" +
 	"\x06queues\x18\x01 \x03(\v2\".carillon.storage.v1.QueueSettingsR\x06queues\x12=\n" +
 	"\atenants\x18\x02 \x03(\v2#.carillon.storage.v1.TenantSettingsR\atenants\x124\n" +
@@ -4522,23 +4533,24 @@ var file_carillon_storage_v1_commands_proto_goTypes = []any{
 	(*CancelSplit)(nil),       // 51: carillon.storage.v1.CancelSplit
 	(*SealSplit)(nil),         // 52: carillon.storage.v1.SealSplit
 	(*UndeleteJobs)(nil),      // 53: carillon.storage.v1.UndeleteJobs
-	(*AuditRecord)(nil),       // 54: carillon.storage.v1.AuditRecord
-	(*Horizon)(nil),           // 55: carillon.storage.v1.Horizon
-	(*Schedule)(nil),          // 56: carillon.storage.v1.Schedule
-	(CatchUp)(0),              // 57: carillon.storage.v1.CatchUp
-	(*KeyValue)(nil),          // 58: carillon.storage.v1.KeyValue
-	(*Template)(nil),          // 59: carillon.storage.v1.Template
-	(Overlap)(0),              // 60: carillon.storage.v1.Overlap
-	(JobState)(0),             // 61: carillon.storage.v1.JobState
-	(*Pause)(nil),             // 62: carillon.storage.v1.Pause
-	(*LogLine)(nil),           // 63: carillon.storage.v1.LogLine
-	(Outcome)(0),              // 64: carillon.storage.v1.Outcome
-	(JournalKind)(0),          // 65: carillon.storage.v1.JournalKind
-	(*StepPolicy)(nil),        // 66: carillon.storage.v1.StepPolicy
-	(*DeadLetterOrder)(nil),   // 67: carillon.storage.v1.DeadLetterOrder
-	(TaskKind)(0),             // 68: carillon.storage.v1.TaskKind
-	(*Filter)(nil),            // 69: carillon.storage.v1.Filter
-	(*Origin)(nil),            // 70: carillon.storage.v1.Origin
+	(*PutFigures)(nil),        // 54: carillon.storage.v1.PutFigures
+	(*AuditRecord)(nil),       // 55: carillon.storage.v1.AuditRecord
+	(*Horizon)(nil),           // 56: carillon.storage.v1.Horizon
+	(*Schedule)(nil),          // 57: carillon.storage.v1.Schedule
+	(CatchUp)(0),              // 58: carillon.storage.v1.CatchUp
+	(*KeyValue)(nil),          // 59: carillon.storage.v1.KeyValue
+	(*Template)(nil),          // 60: carillon.storage.v1.Template
+	(Overlap)(0),              // 61: carillon.storage.v1.Overlap
+	(JobState)(0),             // 62: carillon.storage.v1.JobState
+	(*Pause)(nil),             // 63: carillon.storage.v1.Pause
+	(*LogLine)(nil),           // 64: carillon.storage.v1.LogLine
+	(Outcome)(0),              // 65: carillon.storage.v1.Outcome
+	(JournalKind)(0),          // 66: carillon.storage.v1.JournalKind
+	(*StepPolicy)(nil),        // 67: carillon.storage.v1.StepPolicy
+	(*DeadLetterOrder)(nil),   // 68: carillon.storage.v1.DeadLetterOrder
+	(TaskKind)(0),             // 69: carillon.storage.v1.TaskKind
+	(*Filter)(nil),            // 70: carillon.storage.v1.Filter
+	(*Origin)(nil),            // 71: carillon.storage.v1.Origin
 }
 var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	2,  // 0: carillon.storage.v1.Entry.commands:type_name -> carillon.storage.v1.Command
@@ -4581,57 +4593,58 @@ var file_carillon_storage_v1_commands_proto_depIdxs = []int32{
 	31, // 37: carillon.storage.v1.Command.journal_writes:type_name -> carillon.storage.v1.JournalWrites
 	34, // 38: carillon.storage.v1.Command.signal:type_name -> carillon.storage.v1.Signal
 	3,  // 39: carillon.storage.v1.Command.forget_settings:type_name -> carillon.storage.v1.ForgetSettings
-	45, // 40: carillon.storage.v1.ForgetSettings.queues:type_name -> carillon.storage.v1.QueueSettings
-	46, // 41: carillon.storage.v1.ForgetSettings.tenants:type_name -> carillon.storage.v1.TenantSettings
-	47, // 42: carillon.storage.v1.ForgetSettings.rules:type_name -> carillon.storage.v1.PauseRule
-	54, // 43: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
-	6,  // 44: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
-	8,  // 45: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
-	0,  // 46: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
-	10, // 47: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
-	0,  // 48: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
-	11, // 49: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
-	12, // 50: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
-	14, // 51: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
-	55, // 52: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
-	19, // 53: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
-	56, // 54: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	57, // 55: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	58, // 56: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	59, // 57: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
-	60, // 58: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	55, // 59: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	56, // 60: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
-	57, // 61: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
-	58, // 62: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
-	59, // 63: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
-	61, // 64: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
-	60, // 65: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
-	55, // 66: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
-	62, // 67: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
-	19, // 68: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
-	25, // 69: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
-	28, // 70: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
-	63, // 71: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
-	30, // 72: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
-	64, // 73: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
-	63, // 74: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
-	32, // 75: carillon.storage.v1.JournalWrites.items:type_name -> carillon.storage.v1.JournalWrite
-	65, // 76: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
-	19, // 77: carillon.storage.v1.JournalWrite.child:type_name -> carillon.storage.v1.CreateJob
-	66, // 78: carillon.storage.v1.JournalWrite.policy:type_name -> carillon.storage.v1.StepPolicy
-	33, // 79: carillon.storage.v1.JournalWrite.failure:type_name -> carillon.storage.v1.StepFailure
-	67, // 80: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	67, // 81: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	68, // 82: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
-	69, // 83: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
-	67, // 84: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	70, // 85: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	54, // 40: carillon.storage.v1.Command.put_figures:type_name -> carillon.storage.v1.PutFigures
+	45, // 41: carillon.storage.v1.ForgetSettings.queues:type_name -> carillon.storage.v1.QueueSettings
+	46, // 42: carillon.storage.v1.ForgetSettings.tenants:type_name -> carillon.storage.v1.TenantSettings
+	47, // 43: carillon.storage.v1.ForgetSettings.rules:type_name -> carillon.storage.v1.PauseRule
+	55, // 44: carillon.storage.v1.PutAudit.records:type_name -> carillon.storage.v1.AuditRecord
+	6,  // 45: carillon.storage.v1.CountUsage.items:type_name -> carillon.storage.v1.UsageBefore
+	8,  // 46: carillon.storage.v1.SetPermits.items:type_name -> carillon.storage.v1.PermitItem
+	0,  // 47: carillon.storage.v1.PermitItem.of:type_name -> carillon.storage.v1.LimitOf
+	10, // 48: carillon.storage.v1.AskPermits.items:type_name -> carillon.storage.v1.AskItem
+	0,  // 49: carillon.storage.v1.AskItem.of:type_name -> carillon.storage.v1.LimitOf
+	11, // 50: carillon.storage.v1.AskItem.wants:type_name -> carillon.storage.v1.Want
+	12, // 51: carillon.storage.v1.AskItem.taken:type_name -> carillon.storage.v1.PermitsTaken
+	14, // 52: carillon.storage.v1.Expand.items:type_name -> carillon.storage.v1.ExpandJob
+	56, // 53: carillon.storage.v1.ExpandJob.horizon:type_name -> carillon.storage.v1.Horizon
+	19, // 54: carillon.storage.v1.CreateJobs.items:type_name -> carillon.storage.v1.CreateJob
+	57, // 55: carillon.storage.v1.CreateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	58, // 56: carillon.storage.v1.CreateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	59, // 57: carillon.storage.v1.CreateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	60, // 58: carillon.storage.v1.CreateJob.template:type_name -> carillon.storage.v1.Template
+	61, // 59: carillon.storage.v1.CreateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	56, // 60: carillon.storage.v1.CreateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	57, // 61: carillon.storage.v1.UpdateJob.schedule:type_name -> carillon.storage.v1.Schedule
+	58, // 62: carillon.storage.v1.UpdateJob.catch_up:type_name -> carillon.storage.v1.CatchUp
+	59, // 63: carillon.storage.v1.UpdateJob.labels:type_name -> carillon.storage.v1.KeyValue
+	60, // 64: carillon.storage.v1.UpdateJob.template:type_name -> carillon.storage.v1.Template
+	62, // 65: carillon.storage.v1.UpdateJob.state:type_name -> carillon.storage.v1.JobState
+	61, // 66: carillon.storage.v1.UpdateJob.overlap:type_name -> carillon.storage.v1.Overlap
+	56, // 67: carillon.storage.v1.UpdateJob.horizon:type_name -> carillon.storage.v1.Horizon
+	63, // 68: carillon.storage.v1.UpdateJob.pause:type_name -> carillon.storage.v1.Pause
+	19, // 69: carillon.storage.v1.PutJob.job:type_name -> carillon.storage.v1.CreateJob
+	25, // 70: carillon.storage.v1.Advance.demand:type_name -> carillon.storage.v1.Demand
+	28, // 71: carillon.storage.v1.Heartbeats.items:type_name -> carillon.storage.v1.Heartbeat
+	64, // 72: carillon.storage.v1.Heartbeat.logs:type_name -> carillon.storage.v1.LogLine
+	30, // 73: carillon.storage.v1.Completions.items:type_name -> carillon.storage.v1.Completion
+	65, // 74: carillon.storage.v1.Completion.outcome:type_name -> carillon.storage.v1.Outcome
+	64, // 75: carillon.storage.v1.Completion.logs:type_name -> carillon.storage.v1.LogLine
+	32, // 76: carillon.storage.v1.JournalWrites.items:type_name -> carillon.storage.v1.JournalWrite
+	66, // 77: carillon.storage.v1.JournalWrite.kind:type_name -> carillon.storage.v1.JournalKind
+	19, // 78: carillon.storage.v1.JournalWrite.child:type_name -> carillon.storage.v1.CreateJob
+	67, // 79: carillon.storage.v1.JournalWrite.policy:type_name -> carillon.storage.v1.StepPolicy
+	33, // 80: carillon.storage.v1.JournalWrite.failure:type_name -> carillon.storage.v1.StepFailure
+	68, // 81: carillon.storage.v1.RequeueDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	68, // 82: carillon.storage.v1.PurgeDead.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	69, // 83: carillon.storage.v1.StartTask.kind:type_name -> carillon.storage.v1.TaskKind
+	70, // 84: carillon.storage.v1.StartTask.filter:type_name -> carillon.storage.v1.Filter
+	68, // 85: carillon.storage.v1.StartTask.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	71, // 86: carillon.storage.v1.StartTask.origin:type_name -> carillon.storage.v1.Origin
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_commands_proto_init() }
@@ -4639,6 +4652,7 @@ func file_carillon_storage_v1_commands_proto_init() {
 	if File_carillon_storage_v1_commands_proto != nil {
 		return
 	}
+	file_carillon_storage_v1_figures_proto_init()
 	file_carillon_storage_v1_journal_proto_init()
 	file_carillon_storage_v1_quarantine_proto_init()
 	file_carillon_storage_v1_records_proto_init()

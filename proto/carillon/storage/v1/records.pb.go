@@ -4415,8 +4415,16 @@ type Meta struct {
 	// Level 5. Set while ready rows of earlier levels may lack their jitter in their keys: the key at which housekeeping continues
 	// to move them.
 	ReadyReorderCursor []byte `protobuf:"bytes,127,opt,name=ready_reorder_cursor,json=readyReorderCursor,proto3" json:"ready_reorder_cursor,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Level 5. The figures per task include the event records below this offset.
+	FiguresOffset uint64 `protobuf:"varint,150,opt,name=figures_offset,json=figuresOffset,proto3" json:"figures_offset,omitempty"`
+	// Level 5. Set between the parts of a batch of figures: the to_offset and the cursor of the latest PutFigures.
+	FiguresBatchEnd uint64 `protobuf:"varint,151,opt,name=figures_batch_end,json=figuresBatchEnd,proto3" json:"figures_batch_end,omitempty"`
+	FiguresCursor   []byte `protobuf:"bytes,154,opt,name=figures_cursor,json=figuresCursor,proto3" json:"figures_cursor,omitempty"`
+	// Level 5. Attempts that ended in this period, both ends included, may be missing from the figures. The end is 0 if none are.
+	FiguresMissingFromMs int64 `protobuf:"varint,152,opt,name=figures_missing_from_ms,json=figuresMissingFromMs,proto3" json:"figures_missing_from_ms,omitempty"`
+	FiguresMissingToMs   int64 `protobuf:"varint,153,opt,name=figures_missing_to_ms,json=figuresMissingToMs,proto3" json:"figures_missing_to_ms,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -4902,6 +4910,41 @@ func (x *Meta) GetReadyReorderCursor() []byte {
 		return x.ReadyReorderCursor
 	}
 	return nil
+}
+
+func (x *Meta) GetFiguresOffset() uint64 {
+	if x != nil {
+		return x.FiguresOffset
+	}
+	return 0
+}
+
+func (x *Meta) GetFiguresBatchEnd() uint64 {
+	if x != nil {
+		return x.FiguresBatchEnd
+	}
+	return 0
+}
+
+func (x *Meta) GetFiguresCursor() []byte {
+	if x != nil {
+		return x.FiguresCursor
+	}
+	return nil
+}
+
+func (x *Meta) GetFiguresMissingFromMs() int64 {
+	if x != nil {
+		return x.FiguresMissingFromMs
+	}
+	return 0
+}
+
+func (x *Meta) GetFiguresMissingToMs() int64 {
+	if x != nil {
+		return x.FiguresMissingToMs
+	}
+	return 0
 }
 
 // Deferral keeps the due timers of a saturated shard from counting as missed.
@@ -6975,7 +7018,16 @@ type Event struct {
 	// Level 2. Why occurrences were skipped, or why an execution is a dead letter.
 	Reason string `protobuf:"bytes,21,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Level 2. The job's state as the API reports it, on events that can change it.
-	JobState      JobState `protobuf:"varint,22,opt,name=job_state,json=jobState,proto3,enum=carillon.storage.v1.JobState" json:"job_state,omitempty"`
+	JobState JobState `protobuf:"varint,22,opt,name=job_state,json=jobState,proto3,enum=carillon.storage.v1.JobState" json:"job_state,omitempty"`
+	// Level 5. The rest is set on one event of each attempt that ends, unless it was released. These are how long it ran, and how long it
+	// had waited since it was due.
+	RunMs  int64 `protobuf:"varint,31,opt,name=run_ms,json=runMs,proto3" json:"run_ms,omitempty"`
+	WaitMs int64 `protobuf:"varint,32,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	// The taskname.Kind, and the task's name if it is a handler or a command.
+	TaskKind uint32 `protobuf:"varint,33,opt,name=task_kind,json=taskKind,proto3" json:"task_kind,omitempty"`
+	Task     string `protobuf:"bytes,34,opt,name=task,proto3" json:"task,omitempty"`
+	// The attempt's outcome. This must remain the highest number, because readers recognize these events by their last bytes.
+	Ended         Outcome `protobuf:"varint,2000,opt,name=ended,proto3,enum=carillon.storage.v1.Outcome" json:"ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7162,6 +7214,41 @@ func (x *Event) GetJobState() JobState {
 		return x.JobState
 	}
 	return JobState_JOB_STATE_UNSPECIFIED
+}
+
+func (x *Event) GetRunMs() int64 {
+	if x != nil {
+		return x.RunMs
+	}
+	return 0
+}
+
+func (x *Event) GetWaitMs() int64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+func (x *Event) GetTaskKind() uint32 {
+	if x != nil {
+		return x.TaskKind
+	}
+	return 0
+}
+
+func (x *Event) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
+
+func (x *Event) GetEnded() Outcome {
+	if x != nil {
+		return x.Ended
+	}
+	return Outcome_OUTCOME_UNSPECIFIED
 }
 
 // EventRecord is what one entry did: one row of the shard's event log.
@@ -7942,7 +8029,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xf1\x12\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xda\x14\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -8021,7 +8108,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x13step_failures_total\x18\x8c\x01 \x01(\x04R\x11stepFailuresTotal\x12%\n" +
 	"\x0esettings_floor\x18} \x01(\x04R\rsettingsFloor\x122\n" +
 	"\x15settings_forgotten_ms\x18~ \x01(\x03R\x13settingsForgottenMs\x120\n" +
-	"\x14ready_reorder_cursor\x18\x7f \x01(\fR\x12readyReorderCursor\"j\n" +
+	"\x14ready_reorder_cursor\x18\x7f \x01(\fR\x12readyReorderCursor\x12&\n" +
+	"\x0efigures_offset\x18\x96\x01 \x01(\x04R\rfiguresOffset\x12+\n" +
+	"\x11figures_batch_end\x18\x97\x01 \x01(\x04R\x0ffiguresBatchEnd\x12&\n" +
+	"\x0efigures_cursor\x18\x9a\x01 \x01(\fR\rfiguresCursor\x126\n" +
+	"\x17figures_missing_from_ms\x18\x98\x01 \x01(\x03R\x14figuresMissingFromMs\x122\n" +
+	"\x15figures_missing_to_ms\x18\x99\x01 \x01(\x03R\x12figuresMissingToMs\"j\n" +
 	"\bDeferral\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
 	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +
@@ -8225,7 +8317,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"dead_group\x18\t \x01(\tR\tdeadGroup\x12!\n" +
 	"\fsequence_key\x18\f \x01(\tR\vsequenceKey\x12<\n" +
-	"\tselection\x18\x14 \x01(\v2\x1e.carillon.storage.v1.SelectionR\tselection\"\x9f\x05\n" +
+	"\tselection\x18\x14 \x01(\v2\x1e.carillon.storage.v1.SelectionR\tselection\"\xb5\x06\n" +
 	"\x05Event\x122\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1e.carillon.storage.v1.EventTypeR\x04type\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
@@ -8252,7 +8344,12 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06worker\x18\x13 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05actor\x18\x14 \x01(\tR\x05actor\x12\x16\n" +
 	"\x06reason\x18\x15 \x01(\tR\x06reason\x12:\n" +
-	"\tjob_state\x18\x16 \x01(\x0e2\x1d.carillon.storage.v1.JobStateR\bjobState\"\x9e\x01\n" +
+	"\tjob_state\x18\x16 \x01(\x0e2\x1d.carillon.storage.v1.JobStateR\bjobState\x12\x15\n" +
+	"\x06run_ms\x18\x1f \x01(\x03R\x05runMs\x12\x17\n" +
+	"\await_ms\x18  \x01(\x03R\x06waitMs\x12\x1b\n" +
+	"\ttask_kind\x18! \x01(\rR\btaskKind\x12\x12\n" +
+	"\x04task\x18\" \x01(\tR\x04task\x123\n" +
+	"\x05ended\x18\xd0\x0f \x01(\x0e2\x1c.carillon.storage.v1.OutcomeR\x05ended\"\x9e\x01\n" +
 	"\vEventRecord\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\rR\x06schema\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -8604,16 +8701,17 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	13, // 84: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
 	6,  // 85: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
 	1,  // 86: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	61, // 87: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	55, // 88: carillon.storage.v1.Selection.labels:type_name -> carillon.storage.v1.LabelSelector
-	7,  // 89: carillon.storage.v1.Selection.states:type_name -> carillon.storage.v1.ExecutionState
-	6,  // 90: carillon.storage.v1.Selection.kind:type_name -> carillon.storage.v1.ExecutionKind
-	12, // 91: carillon.storage.v1.Selection.dead_reason:type_name -> carillon.storage.v1.DeadReason
-	92, // [92:92] is the sub-list for method output_type
-	92, // [92:92] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	8,  // 87: carillon.storage.v1.Event.ended:type_name -> carillon.storage.v1.Outcome
+	61, // 88: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	55, // 89: carillon.storage.v1.Selection.labels:type_name -> carillon.storage.v1.LabelSelector
+	7,  // 90: carillon.storage.v1.Selection.states:type_name -> carillon.storage.v1.ExecutionState
+	6,  // 91: carillon.storage.v1.Selection.kind:type_name -> carillon.storage.v1.ExecutionKind
+	12, // 92: carillon.storage.v1.Selection.dead_reason:type_name -> carillon.storage.v1.DeadReason
+	93, // [93:93] is the sub-list for method output_type
+	93, // [93:93] is the sub-list for method input_type
+	93, // [93:93] is the sub-list for extension type_name
+	93, // [93:93] is the sub-list for extension extendee
+	0,  // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }

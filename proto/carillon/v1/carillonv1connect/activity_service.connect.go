@@ -50,6 +50,12 @@ const (
 	// ActivityServiceListFailuresProcedure is the fully-qualified name of the ActivityService's
 	// ListFailures RPC.
 	ActivityServiceListFailuresProcedure = "/carillon.v1.ActivityService/ListFailures"
+	// ActivityServiceListTaskFiguresProcedure is the fully-qualified name of the ActivityService's
+	// ListTaskFigures RPC.
+	ActivityServiceListTaskFiguresProcedure = "/carillon.v1.ActivityService/ListTaskFigures"
+	// ActivityServiceGetTaskFiguresProcedure is the fully-qualified name of the ActivityService's
+	// GetTaskFigures RPC.
+	ActivityServiceGetTaskFiguresProcedure = "/carillon.v1.ActivityService/GetTaskFigures"
 	// ActivityServiceGetThroughputProcedure is the fully-qualified name of the ActivityService's
 	// GetThroughput RPC.
 	ActivityServiceGetThroughputProcedure = "/carillon.v1.ActivityService/GetThroughput"
@@ -80,6 +86,15 @@ type ActivityServiceClient interface {
 	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
+	// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task, starting with the tasks that have a
+	// problem. For example, in REST:
+	//
+	//	GET /v1/task-figures?window=86400s
+	ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error)
+	// GetTaskFigures returns the figures of one task, with a time series and its slowest runs. For example, in REST:
+	//
+	//	GET /v1/task-figures/detail?task=mail.send
+	GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
 	//
 	//	GET /v1/throughput?queue=email&window=3600s
@@ -133,6 +148,18 @@ func NewActivityServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(activityServiceMethods.ByName("ListFailures")),
 			connect.WithClientOptions(opts...),
 		),
+		listTaskFigures: connect.NewClient[v1.ListTaskFiguresRequest, v1.ListTaskFiguresResponse](
+			httpClient,
+			baseURL+ActivityServiceListTaskFiguresProcedure,
+			connect.WithSchema(activityServiceMethods.ByName("ListTaskFigures")),
+			connect.WithClientOptions(opts...),
+		),
+		getTaskFigures: connect.NewClient[v1.GetTaskFiguresRequest, v1.GetTaskFiguresResponse](
+			httpClient,
+			baseURL+ActivityServiceGetTaskFiguresProcedure,
+			connect.WithSchema(activityServiceMethods.ByName("GetTaskFigures")),
+			connect.WithClientOptions(opts...),
+		),
 		getThroughput: connect.NewClient[v1.GetThroughputRequest, v1.GetThroughputResponse](
 			httpClient,
 			baseURL+ActivityServiceGetThroughputProcedure,
@@ -150,6 +177,8 @@ type activityServiceClient struct {
 	listUpcomingRuns *connect.Client[v1.ListUpcomingRunsRequest, v1.ListUpcomingRunsResponse]
 	getUpcomingLoad  *connect.Client[v1.GetUpcomingLoadRequest, v1.GetUpcomingLoadResponse]
 	listFailures     *connect.Client[v1.ListFailuresRequest, v1.ListFailuresResponse]
+	listTaskFigures  *connect.Client[v1.ListTaskFiguresRequest, v1.ListTaskFiguresResponse]
+	getTaskFigures   *connect.Client[v1.GetTaskFiguresRequest, v1.GetTaskFiguresResponse]
 	getThroughput    *connect.Client[v1.GetThroughputRequest, v1.GetThroughputResponse]
 }
 
@@ -183,6 +212,16 @@ func (c *activityServiceClient) ListFailures(ctx context.Context, req *connect.R
 	return c.listFailures.CallUnary(ctx, req)
 }
 
+// ListTaskFigures calls carillon.v1.ActivityService.ListTaskFigures.
+func (c *activityServiceClient) ListTaskFigures(ctx context.Context, req *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error) {
+	return c.listTaskFigures.CallUnary(ctx, req)
+}
+
+// GetTaskFigures calls carillon.v1.ActivityService.GetTaskFigures.
+func (c *activityServiceClient) GetTaskFigures(ctx context.Context, req *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error) {
+	return c.getTaskFigures.CallUnary(ctx, req)
+}
+
 // GetThroughput calls carillon.v1.ActivityService.GetThroughput.
 func (c *activityServiceClient) GetThroughput(ctx context.Context, req *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error) {
 	return c.getThroughput.CallUnary(ctx, req)
@@ -213,6 +252,15 @@ type ActivityServiceHandler interface {
 	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
+	// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task, starting with the tasks that have a
+	// problem. For example, in REST:
+	//
+	//	GET /v1/task-figures?window=86400s
+	ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error)
+	// GetTaskFigures returns the figures of one task, with a time series and its slowest runs. For example, in REST:
+	//
+	//	GET /v1/task-figures/detail?task=mail.send
+	GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
 	//
 	//	GET /v1/throughput?queue=email&window=3600s
@@ -262,6 +310,18 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 		connect.WithSchema(activityServiceMethods.ByName("ListFailures")),
 		connect.WithHandlerOptions(opts...),
 	)
+	activityServiceListTaskFiguresHandler := connect.NewUnaryHandler(
+		ActivityServiceListTaskFiguresProcedure,
+		svc.ListTaskFigures,
+		connect.WithSchema(activityServiceMethods.ByName("ListTaskFigures")),
+		connect.WithHandlerOptions(opts...),
+	)
+	activityServiceGetTaskFiguresHandler := connect.NewUnaryHandler(
+		ActivityServiceGetTaskFiguresProcedure,
+		svc.GetTaskFigures,
+		connect.WithSchema(activityServiceMethods.ByName("GetTaskFigures")),
+		connect.WithHandlerOptions(opts...),
+	)
 	activityServiceGetThroughputHandler := connect.NewUnaryHandler(
 		ActivityServiceGetThroughputProcedure,
 		svc.GetThroughput,
@@ -282,6 +342,10 @@ func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.Handl
 			activityServiceGetUpcomingLoadHandler.ServeHTTP(w, r)
 		case ActivityServiceListFailuresProcedure:
 			activityServiceListFailuresHandler.ServeHTTP(w, r)
+		case ActivityServiceListTaskFiguresProcedure:
+			activityServiceListTaskFiguresHandler.ServeHTTP(w, r)
+		case ActivityServiceGetTaskFiguresProcedure:
+			activityServiceGetTaskFiguresHandler.ServeHTTP(w, r)
 		case ActivityServiceGetThroughputProcedure:
 			activityServiceGetThroughputHandler.ServeHTTP(w, r)
 		default:
@@ -315,6 +379,14 @@ func (UnimplementedActivityServiceHandler) GetUpcomingLoad(context.Context, *con
 
 func (UnimplementedActivityServiceHandler) ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListFailures is not implemented"))
+}
+
+func (UnimplementedActivityServiceHandler) ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListTaskFigures is not implemented"))
+}
+
+func (UnimplementedActivityServiceHandler) GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.GetTaskFigures is not implemented"))
 }
 
 func (UnimplementedActivityServiceHandler) GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error) {

@@ -1,5 +1,5 @@
-// Package activity implements ActivityService: connected workers, upcoming runs and load, throughput, failures, and explaining
-// or waiting for a job.
+// Package activity implements ActivityService: connected workers, upcoming runs and load, throughput, failures, the figures
+// per task, and explaining or waiting for a job.
 package activity
 
 import (

@@ -1,0 +1,85 @@
+package activity
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/carillon-scheduler/carillon/cli/internal/cell"
+	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/statename"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
+
+// maxShownSlowRuns is how many of the slowest runs the table has.
+const maxShownSlowRuns = 5
+
+func getTask(ctx context.Context, c *cmd.Call) error {
+	window, err := flags.ReadDuration(c.Context, "window")
+	if err != nil {
+		return err
+	}
+	req := &carillonv1.GetTaskFiguresRequest{Task: c.Args().First(), Tenant: c.Tenant, Queue: c.String("queue"), Window: window}
+	res, err := c.Client.GetTaskFigures(ctx, req)
+	if err != nil {
+		return err
+	}
+	task := res.GetTask()
+	tables := [][][]string{taskHeading(res), comparisonRows(task)}
+	if runs := res.GetSlowestRuns(); len(runs) > 0 {
+		tables = append(tables, slowRunRows(runs))
+	}
+	if err := c.Print.Message(res, tables...); err != nil {
+		return err
+	}
+	warnOfGaps(c, res.GetPeriod())
+	if task.GetLastRunTime() == nil {
+		c.Print.Warnf("no runs of this task were found; carillon tasks list --window 7d shows the names that you may read")
+	}
+	return nil
+}
+
+func taskHeading(res *carillonv1.GetTaskFiguresResponse) [][]string {
+	task := res.GetTask()
+	rows := [][]string{
+		{"task", task.GetName()}, {"tenant", task.GetTenant()}, {"queue", cell.OrDash(task.GetQueue())},
+		{"since", cell.Time(res.GetPeriod().GetStartTime())}, {"last run", cell.Time(task.GetLastRunTime())},
+	}
+	for _, p := range task.GetProblems() {
+		rows = append(rows, []string{"problem", fmt.Sprintf("%s since about %s: %s", problemName(p), cell.Time(p.GetSince()), p.GetSummary())})
+	}
+	return rows
+}
+
+// comparisonRows has a column for the window and one for the period before it.
+func comparisonRows(task *carillonv1.TaskFigures) [][]string {
+	labels := []string{
+		"runs", "succeeded", "failures", "  errors", "  timed out", "  lost", "retried", "dead", "cancelled", "snoozed",
+		"run time p50, p95, max", "waiting time p50, p95, max",
+	}
+	column := func(f *carillonv1.RunFigures) []string {
+		return []string{
+			fmt.Sprint(f.GetRuns()), fmt.Sprint(f.GetSucceeded()), failures(f), fmt.Sprint(f.GetFailed()), fmt.Sprint(f.GetTimedOut()),
+			fmt.Sprint(f.GetLost()), fmt.Sprint(f.GetRetried()), fmt.Sprint(f.GetDead()), fmt.Sprint(f.GetCancelled()), fmt.Sprint(f.GetSnoozed()),
+			strings.Join(durationCells(f.GetRunTime()), ", "), strings.Join(durationCells(f.GetWaitTime()), ", "),
+		}
+	}
+	window, previous := column(task.GetFigures()), column(task.GetPrevious())
+	rows := [][]string{{"FIGURE", "WINDOW", "PERIOD BEFORE"}}
+	for i, label := range labels {
+		rows = append(rows, []string{label, window[i], previous[i]})
+	}
+	return rows
+}
+
+func slowRunRows(runs []*carillonv1.SlowRun) [][]string {
+	rows := [][]string{{"SLOWEST RUNS", "ATTEMPT", "RUN TIME", "OUTCOME", "ENDED"}}
+	for _, run := range runs[:min(len(runs), maxShownSlowRuns)] {
+		rows = append(rows, []string{
+			run.GetExecutionId(), fmt.Sprint(run.GetAttempt()), cell.Duration(run.GetRunTime()), statename.Of(run.GetOutcome()),
+			cell.Time(run.GetEndTime()),
+		})
+	}
+	return rows
+}

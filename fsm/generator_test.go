@@ -110,6 +110,7 @@ var commandDraws = []struct {
 	{16, WorkflowLevel, (*recorder).workOnDependents},
 	{5, WorkflowLevel, (*recorder).operateOnDependent},
 	{1, bound.ForgetSettingsLevel, func(r *recorder) *storagev1.Command { return forgetAll(r.s) }},
+	{2, FiguresLevel, func(r *recorder) *storagev1.Command { return nextFigures(r.s, pick(r, "", "a")) }},
 }
 
 // command draws a command that a node could propose at the shard's level.

@@ -145,6 +145,9 @@ func (m *modelTest) step(*rapid.T) {
 	if m.level >= bound.ForgetSettingsLevel {
 		add(1, m.forgetSettings)
 	}
+	if m.level >= FiguresLevel {
+		add(2, m.putFigures)
+	}
 	if m.level >= bound.UnstartedLevel {
 		add(2, m.onJob(m.moveAndReturn, "active", "paused"))
 	}

@@ -45,8 +45,8 @@ func (in *entry) raised(cmd *storagev1.RaiseLevel) {
 	}
 }
 
-// maintain raises the shard's level, removes expired rows and counts the usage of tenants with a new quota, and then schedules
-// itself again.
+// maintain raises the shard's level, removes expired rows, stores figures and counts the usage of tenants with a new quota, and then
+// schedules itself again.
 func (l *leadership) maintain() {
 	if !l.current() {
 		return
@@ -63,6 +63,10 @@ func (l *leadership) maintain() {
 	}
 	if !l.quarantined && fsm.HousekeepDue(rows, l.n.clockMS(), eventsMaxAgeMS) {
 		propose(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: uint32(c.between(1, 500)), EventsMaxAgeMs: eventsMaxAgeMS}})
+	}
+	if figures := nextFigures(rows); figures != nil && !l.quarantined {
+		// Other entries, possibly of another leader, are applied while a real node counts.
+		l.n.after(c.between(millisecond, 300*millisecond), func() { propose(figures) })
 	}
 	if usage := fsm.UsageBefore(rows, always); len(usage.GetItems()) > 0 {
 		// Other entries are applied while a real node counts.

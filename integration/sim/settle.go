@@ -241,6 +241,7 @@ func (c *cluster) final() {
 			if first == 0 {
 				c.recount(n, shard, n.rows(shard))
 				c.checkAudit(shard, n.rows(shard))
+				c.checkFigures(shard, n.rows(shard))
 			} else if sum != first {
 				c.fail("R4: shard %d: %s differs from another store at the end", shard, n)
 			}

@@ -1,0 +1,47 @@
+package sim
+
+import (
+	"context"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/taskfigures"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// nextFigures returns the command that stores the next part of a shard's figures, or nil.
+func nextFigures(rows fsm.Reader) *storagev1.Command {
+	if batch := taskfigures.ReadBatch(rows); batch != nil {
+		if put, _ := batch.Next(rows); put != nil {
+			return &storagev1.Command{PutFigures: put}
+		}
+	}
+	return nil
+}
+
+// oneShard is a cluster that has only the given rows.
+type oneShard struct {
+	*shard.Map
+	rows fsm.Reader
+}
+
+func (s oneShard) View(_ context.Context, _ uint32, _ bool, fn func(fsm.Reader) error) error { return fn(s.rows) }
+
+// checkFigures checks that a shard's figures have no failure twice, and have all of them unless they report a gap.
+func (c *cluster) checkFigures(id uint32, rows fsm.Reader) {
+	meta, all := fsm.ReadMeta(rows), func(_, _ string) bool { return true }
+	q := &taskfigures.Query{
+		Window: taskfigures.MaxWindow, NowMS: meta.ClockMs + time.Minute.Milliseconds(), MayRead: all, MayReadNames: all,
+	}
+	res, err := taskfigures.List(context.Background(), oneShard{shard.EvenMap(1, id), rows}, q, 1<<30)
+	var got uint64
+	for _, task := range res.GetTasks() {
+		got += task.Figures.Lost + task.Figures.TimedOut + task.Figures.Failed
+	}
+	// FailedTotal leaves out a failure that is reported after a cancellation, and so do the figures.
+	want := meta.LostTotal + meta.TimedOutTotal + meta.FailedTotal
+	if err != nil || got > want || got < want && len(res.Period.Gaps) == 0 {
+		c.fail("figures: shard %d has counted %d failures, want %d (%v)", id, got, want, err)
+	}
+}

@@ -66,25 +66,22 @@ func TestAReleasedLevelHasNoFigures(t *testing.T) {
 	}
 }
 
-func TestEveryEndedAttemptHasOneEvent(t *testing.T) {
+func TestEveryFailedAttemptOfARandomLogHasOneEvent(t *testing.T) {
 	r := newRecorder(1, MaxLevel)
-	var succeeded, lost, timedOut uint64
-	for range 3000 {
-		from := ReadMeta(r.s).EventOffset
-		r.entry(r.command())
-		ScanEndedAttempts(r.s, from, from+1, func(int64, int) bool { return true }, func(ev *storagev1.Event) {
-			switch ev.Ended {
-			case storagev1.Outcome_OUTCOME_SUCCEEDED:
-				succeeded++
-			case storagev1.Outcome_OUTCOME_LOST:
-				lost++
-			case storagev1.Outcome_OUTCOME_TIMED_OUT:
-				timedOut++
-			}
-		})
-		r.now += 100
+	r.play(2000)
+	s, ended := newMemState(), map[storagev1.Outcome]uint64{}
+	m := Open(1, s)
+	for i, e := range r.log {
+		from := m.Meta().EventOffset
+		m.Apply(s, uint64(i+1), e)
+		ScanEndedAttempts(s, from, from+1, func(int64, int) bool { return true }, func(ev *storagev1.Event) { ended[ev.Ended]++ })
 	}
-	if m := ReadMeta(r.s); succeeded == 0 || succeeded > m.SucceededTotal || lost != m.LostTotal || timedOut != m.TimedOutTotal {
-		t.Errorf("the events have %d successes, %d lost leases and %d timeouts, but the counters are %v", succeeded, lost, timedOut, m)
+	meta := m.Meta()
+	got := [...]uint64{
+		ended[storagev1.Outcome_OUTCOME_FAILED] + ended[storagev1.Outcome_OUTCOME_FAILED_FINAL],
+		ended[storagev1.Outcome_OUTCOME_LOST], ended[storagev1.Outcome_OUTCOME_TIMED_OUT],
+	}
+	if want := [...]uint64{meta.FailedTotal, meta.LostTotal, meta.TimedOutTotal}; got != want || got[0] == 0 {
+		t.Errorf("the events have %v failed, lost and timed-out attempts, want %v", got, want)
 	}
 }

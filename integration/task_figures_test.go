@@ -54,13 +54,17 @@ func reportedRuns(ctx context.Context, c *client.Client) map[string]uint64 {
 
 func TestTaskFiguresMatchTheWorkersAfterASplitAndTheLossOfALeader(t *testing.T) {
 	parallel(t)
-	f := startFleet(t, "--shards", "2")
+	f := startFleet(t, 3, "--shards", "2")
 	c, calls := f.failoverClient(), &handlerCalls{counts: map[string]uint64{}}
 	ctx, stop := context.WithCancel(t.Context())
 	var worker sync.WaitGroup
 	defer worker.Wait()
 	defer stop()
-	worker.Go(func() { _ = c.Work(ctx, client.WorkerConfig{Queues: []string{"default"}, Concurrency: 8}, calls.handle) })
+	worker.Go(func() {
+		if err := client.NewWorker(c, client.WorkerConfig{Queues: []string{"default"}, Concurrency: 8}, calls.handle).Run(ctx); err != nil {
+			t.Error(err)
+		}
+	})
 
 	created := uint64(0)
 	create := func() {
@@ -68,7 +72,7 @@ func TestTaskFiguresMatchTheWorkersAfterASplitAndTheLossOfALeader(t *testing.T) 
 			created++
 			for _, task := range []string{"steady", "flaky"} {
 				spec := &carillonv1.JobSpec{Id: fmt.Sprint(task, created), Headers: map[string]string{client.HandlerHeader: task}}
-				if _, err := c.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: spec}); err != nil {
+				if _, err := c.CreateJob(ctx, spec); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -82,7 +86,10 @@ func TestTaskFiguresMatchTheWorkersAfterASplitAndTheLossOfALeader(t *testing.T) 
 	}
 	awaitStored := func(s *server) {
 		const series = `carillon_task_runs_total{outcome="failed",queue="default",task="flaky"`
-		await(t, "the node has stored figures", func() bool { return strings.Contains(s.metrics(), series) })
+		await(t, "the node has stored figures", func() bool {
+			_, page := s.get("/metrics")
+			return strings.Contains(page, series)
+		})
 	}
 
 	create()

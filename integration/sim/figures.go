@@ -26,7 +26,9 @@ type oneShard struct {
 	rows fsm.Reader
 }
 
-func (s oneShard) View(_ context.Context, _ uint32, _ bool, fn func(fsm.Reader) error) error { return fn(s.rows) }
+func (s oneShard) View(_ context.Context, _ uint32, _ bool, fn func(fsm.Reader) error) error {
+	return fn(s.rows)
+}
 
 // checkFigures checks that a shard's figures have no failure twice, and have all of them unless they report a gap.
 func (c *cluster) checkFigures(id uint32, rows fsm.Reader) {

@@ -304,9 +304,9 @@ func TestAReadThatReachesItsLimitsSaysWhatIsMissing(t *testing.T) {
 	s.count()
 	s.run(time.Minute, succeeded, s.job("a"))
 	for shards, want := range map[int][]carillonv1.TaskGapReason{
-		maxReadRows / 2:  {carillonv1.TaskGapReason_TASK_GAP_REASON_NOT_COUNTED_YET},
-		maxReadRows:      {carillonv1.TaskGapReason_TASK_GAP_REASON_NOT_COUNTED_YET, carillonv1.TaskGapReason_TASK_GAP_REASON_TOO_MANY},
-		1: nil,
+		maxReadRows / 2: {carillonv1.TaskGapReason_TASK_GAP_REASON_NOT_COUNTED_YET},
+		maxReadRows:     {carillonv1.TaskGapReason_TASK_GAP_REASON_NOT_COUNTED_YET, carillonv1.TaskGapReason_TASK_GAP_REASON_TOO_MANY},
+		1:               nil,
 	} {
 		c := newCollector(s.query(time.Hour), "")
 		c.readShard(s.rows(), shards)

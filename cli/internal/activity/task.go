@@ -2,12 +2,17 @@ package activity
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -25,19 +30,40 @@ func getTask(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	task := res.GetTask()
-	tables := [][][]string{taskHeading(res), comparisonRows(task)}
-	if runs := res.GetSlowestRuns(); len(runs) > 0 {
-		tables = append(tables, slowRunRows(runs))
-	}
-	if err := c.Print.Message(res, tables...); err != nil {
-		return err
+	failures, err := readTaskFailures(ctx, c, res)
+	if err != nil { // the figures are still of use, for example to a caller who may not read errors
+		c.Print.Warnf("the task's failures could not be read: %v", err)
 	}
 	warnOfGaps(c, res.GetPeriod())
+	task := res.GetTask()
 	if task.GetLastRunTime() == nil {
 		c.Print.Warnf("no runs of this task were found; carillon tasks list --window 7d shows the names that you may read")
 	}
-	return nil
+	if c.Print.JSON {
+		return printTaskJSON(c, res, failures)
+	}
+	tables := [][][]string{taskHeading(res), comparisonRows(task), failures.rows(), slowRunRows(res.GetSlowestRuns())}
+	if err := c.Print.Message(res, slices.DeleteFunc(tables, func(rows [][]string) bool { return len(rows) < 2 })...); err != nil {
+		return err
+	}
+	return failures.noteCommands(c, task)
+}
+
+// printTaskJSON prints the fields of the response, and those of the failures as "groups" and "failures".
+func printTaskJSON(c *cmd.Call, res *carillonv1.GetTaskFiguresResponse, failures taskFailures) error {
+	fields := map[string]json.RawMessage{}
+	for _, m := range []proto.Message{
+		res, &carillonv1.GroupDeadLettersResponse{Groups: failures.groups}, &carillonv1.ListFailuresResponse{Failures: failures.latest},
+	} {
+		line, err := output.JSONLine(m)
+		if err != nil {
+			return err
+		}
+		if err := json.Unmarshal(line, &fields); err != nil {
+			return fmt.Errorf("encode response: %w", err)
+		}
+	}
+	return c.Print.Report(fields)
 }
 
 func taskHeading(res *carillonv1.GetTaskFiguresResponse) [][]string {
@@ -60,7 +86,7 @@ func comparisonRows(task *carillonv1.TaskFigures) [][]string {
 	}
 	column := func(f *carillonv1.RunFigures) []string {
 		return []string{
-			fmt.Sprint(f.GetRuns()), fmt.Sprint(f.GetSucceeded()), failures(f), fmt.Sprint(f.GetFailed()), fmt.Sprint(f.GetTimedOut()),
+			fmt.Sprint(f.GetRuns()), fmt.Sprint(f.GetSucceeded()), failureCell(f), fmt.Sprint(f.GetFailed()), fmt.Sprint(f.GetTimedOut()),
 			fmt.Sprint(f.GetLost()), fmt.Sprint(f.GetRetried()), fmt.Sprint(f.GetDead()), fmt.Sprint(f.GetCancelled()), fmt.Sprint(f.GetSnoozed()),
 			strings.Join(durationCells(f.GetRunTime()), ", "), strings.Join(durationCells(f.GetWaitTime()), ", "),
 		}

@@ -95,7 +95,7 @@ func taskRows(tasks []*carillonv1.TaskFigures, withTenant bool) [][]string {
 		}
 		rows = append(rows, slices.Concat(
 			[]string{cell.OrDash(task.GetTenant()), cell.FirstLine(task.GetName()), cell.OrDash(task.GetQueue())},
-			[]string{fmt.Sprint(f.GetRuns()), failures(f), fmt.Sprint(f.GetDead())},
+			[]string{fmt.Sprint(f.GetRuns()), failureCell(f), fmt.Sprint(f.GetDead())},
 			durationCells(f.GetRunTime()), durationCells(f.GetWaitTime()), []string{cell.OrDash(strings.Join(problems, ", "))},
 		))
 	}
@@ -137,17 +137,22 @@ func noteNextSteps(c *cmd.Call, res *carillonv1.ListTaskFiguresResponse) error {
 
 // suggestGet returns the command that shows the same runs as a row of the list.
 func suggestGet(c *cmd.Call, task *carillonv1.TaskFigures) string {
-	command := "tasks get"
-	if c.IsSet("tenant") || c.Bool("all-tenants") {
-		command += " --tenant " + output.ShellWords(task.GetTenant())
+	words := append([]string{"tasks get"}, scopeFlags(c, task)...)
+	if c.IsSet("window") {
+		words = append(words, "--window", output.ShellWords(c.String("window")))
+	}
+	return output.Suggest(strings.Join(words, " "), task.GetName())
+}
+
+// scopeFlags returns the flags with which another command selects a task's tenant and queue.
+func scopeFlags(c *cmd.Call, task *carillonv1.TaskFigures) (words []string) {
+	if c.IsSet("tenant") || c.IsSet("all-tenants") {
+		words = append(words, "--tenant", output.ShellWords(task.GetTenant()))
 	}
 	if task.GetQueue() != "" {
-		command += " --queue " + output.ShellWords(task.GetQueue())
+		words = append(words, "--queue", output.ShellWords(task.GetQueue()))
 	}
-	if c.IsSet("window") {
-		command += " --window " + output.ShellWords(c.String("window"))
-	}
-	return output.Suggest(command, task.GetName())
+	return words
 }
 
 func warnOfGaps(c *cmd.Call, period *carillonv1.TaskPeriod) {
@@ -158,8 +163,8 @@ func warnOfGaps(c *cmd.Call, period *carillonv1.TaskPeriod) {
 
 func problemName(p *carillonv1.TaskProblem) string { return strings.ToUpper(statename.Of(p.GetKind())) }
 
-// failures formats the number of failed, timed-out and lost runs with their rate.
-func failures(f *carillonv1.RunFigures) string {
+// failureCell formats the number of failed, timed-out and lost runs with their rate.
+func failureCell(f *carillonv1.RunFigures) string {
 	n, percent := f.GetFailed()+f.GetTimedOut()+f.GetLost(), 100*f.GetFailureRate()
 	switch {
 	case n == 0:

@@ -2,6 +2,7 @@ package taskfigures
 
 import (
 	"fmt"
+	"math"
 	"time"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -94,12 +95,18 @@ func hasRisingFailureRate(part, earlier *Sum) bool {
 }
 
 func compareFailureRates(recent, earlier *Sum) string {
-	// A few earlier successes do not show that a moderate rate is new.
-	isNew := earlier.decided() > 0 && (recent.failureRate() >= failingRate || float64(earlier.decided())*recent.failureRate() >= minFailures)
+	isNew := earlier.decided() > 0 && (recent.failureRate() >= failingRate || isBeyondChance(recent, earlier))
 	if !isNew || !hasEnoughFailures(recent) || !hasRisingFailureRate(recent, earlier) {
 		return ""
 	}
 	return fmt.Sprintf("failure rate rose from %.0f%% to %.0f%%", 100*earlier.failureRate(), 100*recent.failureRate())
+}
+
+// isBeyondChance reports whether the recent failures are four standard deviations above those that the earlier rate predicts. That rate
+// gets one more failure, because a few successes do not show that it was 0.
+func isBeyondChance(recent, earlier *Sum) bool {
+	expected := float64(recent.decided()) * float64(earlier.failures()+1) / float64(earlier.decided()+1)
+	return float64(recent.failures()) >= expected+4*math.Sqrt(expected)
 }
 
 func hasHighFailureRate(part, _ *Sum) bool { return part.failureRate() >= failingRate }

@@ -28,7 +28,8 @@ from ._resources import resident_bytes
 from ._signals import FORCE_SIGNAL, on_stop_signals
 from ._wire import Message
 
-_FLUSH_TIMEOUT = 1.0
+_FLUSH_TIMEOUT = 3.0
+"""For how many seconds events and spans are sent before the process is killed, if their collector is slow."""
 
 
 class _Child:
@@ -143,8 +144,8 @@ class _Child:
 
 
 def _flush() -> None:
-    _sentry.flush()
-    _tracing.flush()
+    _sentry.flush(_FLUSH_TIMEOUT)
+    _tracing.flush(_FLUSH_TIMEOUT)
 
 
 def main(work: int, control: int, tracker: int) -> None:

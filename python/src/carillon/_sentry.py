@@ -205,8 +205,8 @@ def is_active() -> bool:
     return _sdk() is not None
 
 
-def flush() -> None:
+def flush(timeout: float) -> None:
     """Sends the events of a process that is about to be killed."""
     if sdk := _sdk():
         with logging_errors():
-            sdk.flush(timeout=1)
+            sdk.flush(timeout=timeout)

@@ -57,7 +57,7 @@ def has_provider() -> bool:
     return trace is not None and hasattr(trace.get_tracer_provider(), "force_flush")
 
 
-def flush() -> None:
+def flush(timeout: float) -> None:
     """Exports the finished spans of a process that is about to be killed."""
     if has_provider():
-        sys.modules["opentelemetry.trace"].get_tracer_provider().force_flush(1000)
+        sys.modules["opentelemetry.trace"].get_tracer_provider().force_flush(int(timeout * 1000))

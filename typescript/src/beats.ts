@@ -202,7 +202,7 @@ export class Beats {
   /** Does what the answer to a heartbeat asks for. */
   #beaten(e: Delivery, result: HeartbeatResult, news: Uint8Array | undefined, sentAt: number): void {
     if (result.error) {
-      this.#worker.config.logger.warn("heartbeat refused", { execution: e.id, error: CarillonError.fromItem(result.error) });
+      this.#worker.config.logger.warn("heartbeat refused", { ...e.logFields, error: CarillonError.fromItem(result.error) });
       return;
     }
     if (result.status === HeartbeatStatus.LOST) {

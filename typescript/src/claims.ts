@@ -5,8 +5,9 @@ import { isFinal } from "./errors.js";
 import type { Exchanger } from "./exchange.js";
 import type { ClaimResponse, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import type { Platform } from "./platform.js";
-import { newKey, retryingKey } from "./retry.js";
+import { newKey, retryingKey, tryMs } from "./retry.js";
 import { homeKey } from "./spread.js";
+import { StallDetector } from "./stall.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
 import type { WorkerSetup } from "./worker.js";
 
@@ -49,6 +50,7 @@ export class Claims {
   readonly #beats: Beats;
   readonly #slots: Slots;
   readonly #home: { name: string };
+  readonly #progress = new StallDetector();
   #unanswered = false;
 
   constructor(worker: WorkerSetup, { platform, exchanger, beats, slots, home }: Parts) {
@@ -60,17 +62,24 @@ export class Claims {
     this.#home = home;
   }
 
+  /** Reports whether a claim has outlasted all its timeouts, as it does if an interceptor never returns. */
+  isStuck(): boolean {
+    return this.#progress.isStalled();
+  }
+
   /** Claims until `stop` is aborted. A claim whose response is lost keeps its id and its size until it has one. */
   async run(stop: AbortSignal): Promise<void> {
     const waitMs = Math.min(this.#worker.config.waitMs, proxySafeWaitMs);
     let claim: { id: string; n: number; sentAt: number } | undefined;
     for (let failures = 0; ; ) {
+      this.#progress.expectWithin(Infinity);
       const free = await this.#capacity(stop);
       if (stop.aborted) {
         this.#slots.track(this.#reclaim(claim)); // The grace begins now.
         return;
       }
       claim ??= { id: newKey(), n: free, sentAt: performance.now() };
+      this.#progress.expectWithin(waitMs + 6 * tryMs);
       let repeated = failures > 0;
       try {
         let answer: ClaimResponse | undefined;

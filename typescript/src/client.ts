@@ -27,8 +27,8 @@ import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
 import { decodeJson, encodeJson, findChange } from "./json.js";
-import { openPlatformKey, servicesKey } from "./keys.js";
-import type { BlockingLimits, Logger, Platform } from "./platform.js";
+import { openPlatformKey, serveHealthKey, servicesKey } from "./keys.js";
+import type { BlockingLimits, Logger, Platform, ProbedWorker } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
 import { revealSubclassMembers } from "./subclass.js";
 import { warnOfUsage } from "./usage.js";
@@ -79,6 +79,8 @@ export class Carillon {
   readonly regions: Client<typeof RegionService>;
   /** @internal Is set by `connect` of `/node`. */
   declare readonly [openPlatformKey]?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
+  /** @internal Is set by `connect` of `/node`. */
+  declare readonly [serveHealthKey]?: (address: string, worker: ProbedWorker) => Promise<() => Promise<void>>;
   /** @internal See serviceOf. */
   declare readonly [servicesKey]?: Pick<Carillon, LaterService>;
   readonly #close: () => void;

@@ -2,12 +2,13 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import type { Journal } from "./durable/journal.js";
 import type { HandlerScope } from "./durable/store.js";
-import type { Execution } from "./execution.js";
+import type { Execution, Interrupted } from "./execution.js";
 import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { deliveryKey, linesKey } from "./keys.js";
 import type { AttemptLog, LogLines } from "./logs.js";
 import { unguarded, type GuardedLease } from "./platform.js";
+import type { SentryScopes, SentrySink } from "./sentry.js";
 import type { Countdown } from "./timeout.js";
 
 /** One delivery of an execution to a worker, from the claim until its outcome is reported. */
@@ -45,6 +46,13 @@ export class Delivery {
   timeout: Countdown | undefined;
   /** Whether the handler runs in a child that is killed if it does not end. */
   isKillable = false;
+  /** Tells the health probe why no child can be started for a handler, or that one has been. */
+  reportStart: (problem: string | undefined) => void = () => {};
+  /** What the handler has thrown, or the reason of a signal that it has ignored, and the signal's reason at that time. */
+  failure: { error: unknown; interruption: Interrupted | undefined } | undefined;
+  sentryScopes: SentryScopes | undefined;
+  /** Is set if the module of an isolated handler has set up Sentry. */
+  sentryOfChild: SentrySink | undefined;
   listItems: (step: string, pageToken: string) => Promise<ListItemsResponse> = () =>
     Promise.reject(new TypeError("items: the execution does not come from a worker; in a test, use the server of /testing"));
   /** Is set by the first durable call. */

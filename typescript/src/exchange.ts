@@ -1,6 +1,7 @@
 import type { ContextValues } from "@connectrpc/connect";
 import { serviceOf, type Carillon } from "./client.js";
 import { CarillonError, mayRepeat } from "./errors.js";
+import type { ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { ClaimResponse, CompleteItem, CompleteResult } from "./gen/carillon/v1/worker_service_pb.js";
 import { sizeOfLines } from "./logs.js";
 import { retryingKey, tryMs } from "./retry.js";
@@ -20,21 +21,24 @@ const refusalPauseMs = 60_000;
 /** An attempt's outcome on its way to the server. */
 export interface Completion {
   item: CompleteItem;
-  settled: (failed: CarillonError | undefined) => void;
+  /** Receives the error, or else the new state of the execution. */
+  settled: (result: CarillonError | ExecutionState | undefined) => void;
 }
 
 /** Gives each completion its result. */
 export function settleAll(batch: Completion[], results: CompleteResult[]): void {
   batch.forEach(({ settled }, i) => {
     const result = results[i]?.result;
-    settled(result?.case === "error" ? CarillonError.fromItem(result.value) : undefined);
+    settled(result?.case === "error" ? CarillonError.fromItem(result.value) : result?.value);
   });
 }
 
 /** Estimates the size of an item in a request. */
 export function sizeOf({ outcome, logs }: CompleteItem): number {
-  const outcomeBytes = outcome.case === "succeeded" ? outcome.value.result.length : outcome.case === "failed" ? outcome.value.error.length : 0;
-  return itemBytes + outcomeBytes + sizeOfLines(logs);
+  const resultBytes = outcome.case === "succeeded" ? outcome.value.result.length : 0;
+  const failed = outcome.case === "failed" ? outcome.value : undefined;
+  const errorBytes = failed ? failed.error.length + failed.errorType.length + failed.errorLocation.length : 0;
+  return itemBytes + resultBytes + errorBytes + sizeOfLines(logs);
 }
 
 /**

@@ -1,6 +1,20 @@
-/** The ids and idempotency keys that make creates safe to retry. */
+/** What creates get before they are sent: the ids and idempotency keys that make them safe to retry, and their trace. */
 import { isMessage, type Message } from "@bufbuild/protobuf";
 import { BatchCreateJobsRequestSchema, CreateJobRequestSchema, type CreateJobRequest } from "./gen/carillon/v1/job_service_pb.js";
+import { currentTrace, withTrace } from "./trace.js";
+
+/** Adds the active trace to the jobs that a request creates. The caller's message is not modified. */
+export function withJobTraces<M extends Message>(request: M): M {
+  const trace = currentTrace();
+  if (trace === undefined) {
+    return request;
+  }
+  const traced = (item: CreateJobRequest) => ({ ...item, job: item.job && withTrace(item.job, trace) });
+  if (isMessage(request, CreateJobRequestSchema)) {
+    return { ...request, ...traced(request) };
+  }
+  return isMessage(request, BatchCreateJobsRequestSchema) ? { ...request, items: request.items.map(traced) } : request;
+}
 
 /**
  * Gives a key to each create that has none, so that its identity does not depend on its position in a batch. A batch with a request id

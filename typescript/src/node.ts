@@ -4,9 +4,11 @@ import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
 import { securityFromEnv } from "./environment.js";
 import { exitSoon } from "./exit.js";
-import { openPlatformKey } from "./keys.js";
+import { serveHealth } from "./health/probe.js";
+import { openPlatformKey, serveHealthKey } from "./keys.js";
 import { Connections } from "./leases/connections.js";
 import { proxyFor } from "./proxy.js";
+import { watchSignals } from "./signals.js";
 import { HandlersStuck } from "./stuck.js";
 import { asText, type TlsOptions } from "./tls.js";
 import { warnOfUsage } from "./usage.js";
@@ -38,6 +40,7 @@ export function connect(addresses = "", options: NodeOptions = {}): Carillon {
   const tls = options.tls && asText(options.tls);
   const connections = new Connections({ nodes, protocol: options.protocol ?? "connect", tls, readMaxBytes }, interceptors);
   const carillon = new Carillon(connections.transports, () => connections.close(), options.onWarning, options.spread);
+  Object.defineProperty(carillon, serveHealthKey, { value: serveHealth, configurable: true });
   return Object.defineProperty(carillon, openPlatformKey, { value: connections.openPlatform.bind(connections), configurable: true });
 }
 
@@ -54,21 +57,19 @@ let working = 0;
 
 /**
  * Runs a worker until SIGINT, SIGTERM or SIGHUP: then it claims no more and lets handlers finish, as {@link Worker.run} says.
- * A second signal ends its grace. The worker's name is the host's and the process id unless the configuration has one.
+ * A second signal, at least 200 ms later, ends its grace. Unless the configuration has them, the worker's name is the host's and the
+ * process id, and its `healthAddress` is the environment's `CARILLON_HEALTH_ADDRESS`.
  *
  * If it rejects because handlers cannot be stopped, the process exits with status 1 within 10 s of the end of its last `work`.
  */
 export async function work(carillon: Carillon, config: WorkerConfig, handler: Handler): Promise<void> {
   const name = `${hostname().replace(/[^A-Za-z0-9.-]/g, "-").slice(0, 100)}-${process.pid}`;
-  const worker = new Worker(carillon, { name, ...config }, handler);
-  const stop = new AbortController();
-  const hurry = new AbortController();
-  const signalled = () => (stop.signal.aborted ? hurry : stop).abort();
-  const signals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
-  signals.forEach((signal) => process.on(signal, signalled));
+  const healthAddress = config.healthAddress ?? process.env.CARILLON_HEALTH_ADDRESS;
+  const worker = new Worker(carillon, { name, ...config, healthAddress }, handler);
+  const signals = watchSignals();
   working++;
   try {
-    await worker.run(stop.signal, hurry.signal);
+    await worker.run(signals.stop, signals.hurry);
   } catch (error) {
     if (error instanceof HandlersStuck) {
       exitSoon(() => working === 0);
@@ -76,6 +77,6 @@ export async function work(carillon: Carillon, config: WorkerConfig, handler: Ha
     throw error;
   } finally {
     working--;
-    signals.forEach((signal) => process.off(signal, signalled));
+    signals.close();
   }
 }

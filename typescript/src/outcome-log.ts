@@ -3,7 +3,7 @@ import { Cancelled } from "./durable/types.js";
 import { NeedsNewerServer } from "./errors.js";
 import { LogLevel } from "./gen/carillon/v1/execution_pb.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
-import { causes, traceOf } from "./outcome.js";
+import { stackOf } from "./outcome.js";
 import type { Logger } from "./platform.js";
 import { unavailableReason } from "./result.js";
 
@@ -11,7 +11,6 @@ import { unavailableReason } from "./result.js";
 const intervalMs = 60_000;
 /** Bounds the kinds that are warned about in one interval. */
 const maxKinds = 1000;
-const maxStackChars = 16 << 10;
 
 /** Logs the outcomes that need attention, in the worker's log and in the attempt's. */
 export class OutcomeLog {
@@ -59,18 +58,4 @@ export class OutcomeLog {
       this.#logger.warn(`the job waits for a newer ${outdated}`, { ...fields, error });
     }
   }
-}
-
-/** Returns the stack traces of an error and its causes. */
-function stackOf(error: unknown): string {
-  try {
-    return causes(error).map(traceOf).filter(Boolean).map(shortened).join("\ncaused by: ");
-  } catch {
-    return ""; // A getter has thrown.
-  }
-}
-
-/** Keeps both ends, because the frames follow the message, which may be huge. */
-function shortened(stack: string): string {
-  return stack.length > maxStackChars ? `${stack.slice(0, maxStackChars / 2)}\n...\n${stack.slice(-maxStackChars / 2)}` : stack;
 }

@@ -4,13 +4,15 @@ import type { Delivery } from "./delivery.js";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
 import { NeedsNewerWorker } from "./errors.js";
-import { NonRetryable, Release, RetryAfter, Snooze } from "./execution.js";
+import { NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 import { awaitedKey } from "./keys.js";
+import { locationOf, typeOf, withoutRetryAdvice } from "./origin.js";
 import { truncated, unavailable } from "./result.js";
 import { durationFromMs } from "./time.js";
 
 /** What the server keeps of an error, in bytes. */
 const maxErrorBytes = 4096;
+const maxStackChars = 16 << 10;
 const weekMs = 7 * 24 * 3600 * 1000;
 
 /** The end of an attempt that succeeded. */
@@ -35,7 +37,7 @@ export function refused(item: CompleteItem, why: string): CompleteItem {
     executionId,
     leaseToken,
     logs,
-    outcome: { case: "failed", value: { error: `${what} refused: ${why}` } },
+    outcome: { case: "failed", value: { error: `${what} refused: ${why}`, errorType: "OutcomeRefused" } },
   });
 }
 
@@ -46,7 +48,8 @@ const timeoutPrefix = "attempt timed out";
 export function timedOut(e: Delivery, error: unknown): CompleteItem {
   const { outcome } = thrown(e, error, false);
   const text = outcome.case === "failed" ? outcome.value.error : timeoutPrefix;
-  return item(e, { case: "failed", value: { error: text.startsWith(timeoutPrefix) ? text : errorText(`${timeoutPrefix}: ${text}`) } });
+  const message = text.startsWith(timeoutPrefix) ? text : errorText(`${timeoutPrefix}: ${text}`);
+  return item(e, { case: "failed", value: { ...originOf(error), error: message, errorType: "TimedOut" } });
 }
 
 /** Reports whether an item is the report of a timeout. The server has usually ended such an attempt already, and rejects the report. */
@@ -56,7 +59,7 @@ export function reportsTimeout({ outcome }: CompleteItem): boolean {
 
 /** The report of an attempt whose lease is over, which is sent for the sake of its log. The server records it as late. */
 export function abandoned(e: Delivery, reason: Error): CompleteItem {
-  return item(e, { case: "failed", value: { error: reason.message } });
+  return item(e, { case: "failed", value: { error: reason.message, errorType: reason instanceof TimedOut ? "TimedOut" : "Interrupted" } });
 }
 
 /** The end of a lease that nothing was done with. */
@@ -96,14 +99,26 @@ function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
   const members = isRecordedFailure(error) ? membersOf(error) : [];
   const text = errorText(members.length > 0 ? members.map(errorText).join("; ") : error);
   if (said.some((one) => one instanceof NonRetryable || isRecordedFailure(one))) {
-    return item(e, { case: "failed", value: { error: text, nonRetryable: true, failedStep: e.failedStep } });
+    return item(e, { case: "failed", value: { error: text, ...originOf(error), nonRetryable: true, failedStep: e.failedStep } });
   }
   if (stopping || said.some((one) => one instanceof Release)) {
     return item(e, { case: "released", value: {} });
   }
   const after = said.find((one) => one instanceof RetryAfter);
   const retryAfter = after && durationFromMs(Math.max(0, Math.min(after.delayMs, weekMs)));
-  return item(e, { case: "failed", value: { error: text, retryAfter } });
+  return item(e, { case: "failed", value: { error: text, ...originOf(error), retryAfter } });
+}
+
+/** Returns the fields by which the server groups a failure. An error that cannot be read has none. */
+function originOf(error: unknown): { errorType?: string; errorLocation?: string } {
+  try {
+    const chain = withoutRetryAdvice(causes(error));
+    // A message can contain the stack trace of something else, such as a subprocess.
+    const traces = chain.map((one) => traceOf(one).replace(`: ${one instanceof Error ? one.message : ""}`, ""));
+    return { errorType: typeOf(chain[0]), errorLocation: locationOf(traces) };
+  } catch {
+    return {};
+  }
 }
 
 /** Reports whether every replay would throw the same. That includes the error of a `Promise.any` whose durable calls have all failed. */
@@ -145,6 +160,20 @@ export function causes(error: unknown): unknown[] {
 export function traceOf(error: unknown): string {
   const all = [error, ...(error instanceof AggregateError ? (error.errors as unknown[]).slice(0, 10) : [])];
   return all.map((one) => (one as { stack?: unknown } | null)?.stack).filter((stack) => typeof stack === "string").join("\nincluding: ");
+}
+
+/** Returns the stack traces of an error and its causes. */
+export function stackOf(error: unknown): string {
+  try {
+    return causes(error).map(traceOf).filter(Boolean).map(shortened).join("\ncaused by: ");
+  } catch {
+    return ""; // A getter has thrown.
+  }
+}
+
+/** Keeps both ends, because the frames follow the message, which may be huge. */
+function shortened(stack: string): string {
+  return stack.length > maxStackChars ? `${stack.slice(0, maxStackChars / 2)}\n...\n${stack.slice(-maxStackChars / 2)}` : stack;
 }
 
 /** What an error says by itself; empty: nothing. */

@@ -15,6 +15,14 @@ export interface BlockingLimits {
   stuckAfterMs?: number;
 }
 
+/** A worker as its health probe sees it. */
+export interface ProbedWorker {
+  logger: Logger;
+  maxBlockedMs: number;
+  /** Returns the reason why it cannot work, if there is one. */
+  problem(): string | undefined;
+}
+
 /** Serves one run of a worker. */
 export interface Platform {
   readonly durable?: DurableRuntime;
@@ -26,6 +34,8 @@ export interface Platform {
   pause(): Promise<void> | undefined;
   /** Calls a handler, and reports its waits for the results of other jobs. */
   observe<T>(observer: WaitObserver, handler: () => T): T;
+  /** Returns the reason why leases are no longer kept, if there is one. */
+  problem?(): string | undefined;
   close(): void;
 }
 

@@ -1,9 +1,11 @@
 import { createContextValues } from "@connectrpc/connect";
 import { interval, type Beats } from "./beats.js";
+import type { DeadLetters } from "./dead-letters.js";
 import type { Delivery } from "./delivery.js";
 import { CarillonError, Code, isFinal, isRefused, isTooLarge, mayRepeat } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import type { Interrupted } from "./execution.js";
+import type { ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { abandoned, refused, reportsTimeout } from "./outcome.js";
 import { brief } from "./result.js";
@@ -18,12 +20,19 @@ const flushMs = 30_000;
 /** Bounds one call, in items. */
 const maxItems = 1000;
 
+/** The outcome that the server has accepted, which may have replaced one that it refused, and the execution's new state. */
+interface Accepted {
+  item: CompleteItem;
+  state: ExecutionState | undefined;
+}
+
 /** Reports the outcomes of one run's attempts to the server. */
 export class Reports {
   /** Holds the completions that the next claim takes along. */
   readonly exchanger: Exchanger;
   readonly #worker: WorkerSetup;
   readonly #beats: Beats;
+  readonly #deadLetters: DeadLetters;
   readonly #home: { name: string };
   /** Is aborted when the run gives up on the reports that are left. */
   readonly #work: AbortSignal;
@@ -32,9 +41,10 @@ export class Reports {
   readonly #completions: Completion[] = [];
   #completing = false;
 
-  constructor(worker: WorkerSetup, beats: Beats, home: { name: string }, work: AbortSignal) {
+  constructor(worker: WorkerSetup, beats: Beats, deadLetters: DeadLetters, home: { name: string }, work: AbortSignal) {
     this.#worker = worker;
     this.#beats = beats;
+    this.#deadLetters = deadLetters;
     this.#home = home;
     this.#work = work;
     this.exchanger = new Exchanger(worker.carillon, (completion) => this.#complete(completion));
@@ -44,6 +54,7 @@ export class Reports {
   /** Settles an execution. The heartbeats go on until that is done. */
   async report(e: Delivery, item: CompleteItem | undefined): Promise<void> {
     const logs = e.log.close();
+    let accepted: Accepted | undefined;
     if (item !== undefined && !e.guard.isSettled) {
       item.logs = logs;
       e.guard.finished(item, e.news);
@@ -51,10 +62,11 @@ export class Reports {
       if (e.news !== undefined) {
         await this.#sendProgress(e, item.outcome.case === "succeeded");
       }
-      await this.#settle(e, item);
+      accepted = await this.#settle(e, item);
     } else if (item === undefined && logs.length > 0) {
       await this.#settle(e, { ...abandoned(e, e.control.signal.reason as Interrupted), logs });
     }
+    this.#deadLetters.ended(e, accepted?.item ?? item, accepted?.state);
     e.guard.settled();
     this.#beats.remove(e);
   }
@@ -81,24 +93,27 @@ export class Reports {
   }
 
   /** Tells the server how an attempt ended, until it is answered or the run's work ends. */
-  async #settle(e: Delivery, item: CompleteItem): Promise<void> {
+  async #settle(e: Delivery, item: CompleteItem): Promise<Accepted | undefined> {
     const { logger } = this.#worker.config;
-    const execution = item.executionId;
     let shortened = false;
     let replaced = false;
     for (let tries = 1; ; tries++) {
       // A retry never joins an exchange, so that claims do not wait for a shard that is known to be unavailable.
-      const failed = await new Promise<CarillonError | undefined>((settled) =>
+      const result = await new Promise<CarillonError | ExecutionState | undefined>((settled) =>
         tries === 1 ? this.exchanger.add({ item, settled }) : this.#complete({ item, settled }),
       );
-      if (failed === undefined || e.guard.isSettled) {
+      if (typeof result !== "object") {
+        return { item, state: result };
+      }
+      const failed = result;
+      if (e.guard.isSettled) {
         return;
       }
       if (this.#work.aborted) {
         const succeeded = item.outcome.case === "succeeded";
         logger.warn(
           "completion not delivered: when the lease has ended the attempt counts as lost, and the next one follows if one is left",
-          { execution, succeeded, error: failed },
+          { ...e.logFields, succeeded, error: failed },
         );
         return;
       }
@@ -107,17 +122,17 @@ export class Reports {
         item = { ...item, logs: [] };
       } else if (isTooLarge(failed) && item.outcome.case === "succeeded" && item.outcome.value.result.length > 0 && !shortened) {
         // The work is done, and must not run again.
-        logger.warn("completion refused as too large, sending it with a truncated result", { execution, error: failed });
+        logger.warn("completion refused as too large, sending it with a truncated result", { ...e.logFields, error: failed });
         item.outcome.value.result = brief(item.outcome.value.result, e.execution.contentType);
         shortened = true;
       } else if (isRefused(failed) && !replaced) {
         // A snooze that is too long, say, must not leave the attempt hanging.
-        logger.warn("outcome refused, the attempt fails instead", { execution, error: failed });
+        logger.warn("outcome refused, the attempt fails instead", { ...e.logFields, error: failed });
         item = refused(item, failed.message);
         replaced = true;
       } else if (isFinal(failed) || isRefused(failed) || failed.code === Code.AlreadyExists) {
         if (!reportsTimeout(item)) {
-          logger.warn("completion refused", { execution, error: failed });
+          logger.warn("completion refused", { ...e.logFields, error: failed });
         }
         return;
       }

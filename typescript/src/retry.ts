@@ -20,7 +20,7 @@ import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting } from "./batch.js";
 import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
 import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
-import { withJobIdentities } from "./identity.js";
+import { withJobIdentities, withJobTraces } from "./identity.js";
 import { LeaderFinder } from "./leader.js";
 import { Abandoned, Monitor } from "./monitor.js";
 import { homeName, leaderHint, Nodes } from "./nodes.js";
@@ -117,7 +117,7 @@ export class RetryingTransport implements Transport {
       contextValues?.get(retryingKey)(failed);
     };
     try {
-      const whole = identify(method, withJobIdentities(create(method.input, input), newKey) as MessageInitShape<I>);
+      const whole = identify(method, withJobIdentities(withJobTraces(create(method.input, input)), newKey) as MessageInitShape<I>);
       const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, whole.tryMs);
       // As with Connect's own transports, 0 or less is no timeout.
       const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;

@@ -2,6 +2,7 @@ import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Beats } from "./beats.js";
 import { Claims, type Slots } from "./claims.js";
 import { serviceOf } from "./client.js";
+import { DeadLetters } from "./dead-letters.js";
 import type { Delivery } from "./delivery.js";
 import { withDurableOutcome } from "./durable/handler.js";
 import { Journal } from "./durable/journal.js";
@@ -13,12 +14,14 @@ import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js
 import { deliveryKey } from "./keys.js";
 import { LogSender } from "./log-sender.js";
 import { OutcomeLog } from "./outcome-log.js";
-import { released, succeeded, thrown, timedOut } from "./outcome.js";
+import { errorText, released, succeeded, thrown, timedOut } from "./outcome.js";
 import type { Platform } from "./platform.js";
 import { Reports } from "./reports.js";
 import { ResultWaits } from "./result-waits.js";
+import { withSentryScopes } from "./sentry.js";
 import { HandlersStuck, StuckHandlers } from "./stuck.js";
 import { Countdown } from "./timeout.js";
+import { continueTrace } from "./trace.js";
 import type { WorkerSetup } from "./worker.js";
 
 /** How long completions are tried at least after the last handler of a stopping worker has ended. */
@@ -35,6 +38,7 @@ export class Run {
   readonly #beats: Beats;
   readonly #claims: Claims;
   readonly #reports: Reports;
+  readonly #deadLetters: DeadLetters;
   readonly #journals: StoreContext;
   readonly #logs: LogSender;
   readonly #outcomes: OutcomeLog;
@@ -49,6 +53,10 @@ export class Run {
   /** Called when a handler has ended, and when the run is told to stop. */
   #freed: () => void = () => {};
   #shutdown = false;
+  /** The error that has ended the claims, and the reason why the latest child for an isolated handler could not start. */
+  #fatal: string | undefined;
+  #startProblem: string | undefined;
+  readonly #reportStart = (problem: string | undefined) => void (this.#startProblem = problem);
 
   constructor(worker: WorkerSetup, platform: Platform) {
     const { config } = worker;
@@ -56,7 +64,10 @@ export class Run {
     this.#platform = platform;
     this.#outcomes = new OutcomeLog(config.logger);
     this.#waits = new ResultWaits(config.concurrency, config.logger);
-    this.#stuck = new StuckHandlers(config, () => {
+    this.#deadLetters = new DeadLetters(config.logger);
+    this.#stuck = new StuckHandlers(config, (e, reason) => {
+      e.failure = { error: reason, interruption: e.control.signal.reason as Interrupted };
+      this.#deadLetters.ended(e);
       if (this.#stuck.reachedLimit) {
         this.#stopping.abort();
       }
@@ -84,7 +95,7 @@ export class Run {
       release: (e) => this.#start(e),
       track: (promise) => this.#track(promise),
     };
-    this.#reports = new Reports(worker, this.#beats, home, this.#work.signal);
+    this.#reports = new Reports(worker, this.#beats, this.#deadLetters, home, this.#work.signal);
     this.#claims = new Claims(worker, { platform, exchanger: this.#reports.exchanger, beats: this.#beats, slots, home });
   }
 
@@ -101,8 +112,11 @@ export class Run {
       this.#logs.warnIfUnsupported();
     }
     try {
-      await this.#worker.prepare?.(stop, this.#work.signal);
+      await this.#worker.prepare?.(stop, this.#work.signal, this.#worker.config.logger);
       await this.#claims.run(this.#stopping.signal);
+    } catch (error) {
+      this.#fatal = `the worker cannot claim jobs: ${errorText(error)}`;
+      throw error;
     } finally {
       stop.removeEventListener("abort", wake);
       this.#reports.exchanger.follow(false);
@@ -117,11 +131,24 @@ export class Run {
     }
   }
 
+  /** Returns the reason why the run cannot work, if there is one. */
+  problem(): string | undefined {
+    const { concurrency, maxStuck } = this.#worker.config;
+    if (this.#stuck.reachedLimit || this.#stuck.count >= concurrency) {
+      return new HandlersStuck(this.#stuck.count || maxStuck).message;
+    }
+    if (this.#stopping.signal.aborted) {
+      return this.#fatal;
+    }
+    return this.#startProblem ?? this.#platform.problem?.() ?? (this.#claims.isStuck() ? "the claim loop is stuck" : undefined);
+  }
+
   #accept(lease: Lease, claimSentAt: number): Delivery {
     const e = new Execution(lease)[deliveryKey];
     e.guard = this.#platform.adopt(lease);
     e.logger = this.#worker.config.logger;
     e.runEnded = this.#work.signal;
+    e.reportStart = this.#reportStart;
     e.listItems = (step, pageToken) =>
       serviceOf(this.#worker.carillon, "steps").listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
     e.renewedAt = claimSentAt;
@@ -202,14 +229,17 @@ export class Run {
     const { handler, config } = this.#worker;
     const { signal } = e.control;
     const observer = (change: number) => this.#handling.has(e) && this.#waits.change(e, change);
+    const call = () => withSentryScopes(e, () => this.#platform.observe(observer, () => handler(e.execution, signal)));
     let item: CompleteItem;
     try {
-      item = succeeded(e, await withDurableOutcome(e, () => this.#platform.observe(observer, () => handler(e.execution, signal))));
+      item = succeeded(e, await withDurableOutcome(e, () => continueTrace(e.lease.headers, call)));
+      e.failure = signal.aborted ? { error: signal.reason, interruption: signal.reason as Interrupted } : undefined;
     } catch (error) {
-      const why = (signal.reason as Interrupted | undefined)?.why;
+      e.failure = { error, interruption: signal.reason as Interrupted | undefined };
+      const why = e.failure.interruption?.why;
       const isTimeout = signal.reason instanceof TimedOut;
       if (why === "lost" && !isTimeout) {
-        config.logger.warn("execution abandoned", { execution: e.id, attempt: e.attempt, error });
+        config.logger.warn("execution abandoned", { ...e.logFields, error });
         return undefined;
       }
       item = isTimeout ? timedOut(e, error) : thrown(e, error, why === "shutdown", config.waitForUpgradeMs);
@@ -244,6 +274,7 @@ export class Run {
       await Promise.all(this.#unsettled); // The last claim may bring more.
     }
     this.#handling.forEach((e) => e.timeout?.stop());
+    await this.#deadLetters.close();
     clearTimeout(drain);
     clearTimeout(grace);
     hurry?.removeEventListener("abort", interrupt);

@@ -2,6 +2,7 @@
 import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf";
 import { checkFields } from "./fields.js";
 import { JobSpecSchema, StepSchema, type JobSpec, type Step } from "./gen/carillon/v1/job_pb.js";
+import { currentTrace, withTrace } from "./trace.js";
 
 /** A job, as a kind's `job` method returns it or as `createJob` takes it. */
 export type Job = MessageInitShape<typeof JobSpecSchema>;
@@ -32,7 +33,7 @@ export function checkTransaction(isOutside: boolean): void {
 /** Returns the values for {@link insertJob}. It finds common mistakes while the producer can still roll back. */
 export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: OutboxOptions = {}): (string | null)[] {
   checkFields(JobSpecSchema, job, "enqueue");
-  const spec = create(JobSpecSchema, job);
+  const spec = withTrace(create(JobSpecSchema, job), currentTrace());
   for (const field of ["id", "tenant", "queue"] as const) {
     if (!/^[A-Za-z0-9._:@+{}-]{0,128}$/.test(spec[field])) {
       throw new RangeError(`${field}: want at most 128 letters, digits and ._:@+{}-, is ${JSON.stringify(spec[field].slice(0, 140))}`);

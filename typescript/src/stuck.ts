@@ -16,12 +16,12 @@ export class HandlersStuck extends Error {
 /** Finds the handlers that keep running long after their signal was aborted. */
 export class StuckHandlers {
   readonly #config: BlockingLimits & { logger: Logger };
-  readonly #onStuck: () => void;
+  readonly #onStuck: (e: Delivery, reason: Interrupted) => void;
   readonly #timers = new Map<Delivery, { at: number; timer: ReturnType<typeof setTimeout> }>();
   readonly #stuck = new Set<Delivery>();
   #reachedLimit = false;
 
-  constructor(config: BlockingLimits & { logger: Logger }, onStuck: () => void) {
+  constructor(config: BlockingLimits & { logger: Logger }, onStuck: (e: Delivery, reason: Interrupted) => void) {
     this.#config = config;
     this.#onStuck = onStuck;
   }
@@ -65,6 +65,6 @@ export class StuckHandlers {
     this.#stuck.add(e);
     this.#reachedLimit ||= this.count === maxStuck;
     logger.warn("a handler cannot be stopped, and keeps its slot", { ...e.logFields, reason: reason.message, stuck: this.count, maxStuck });
-    this.#onStuck();
+    this.#onStuck(e, reason);
   }
 }

@@ -3,9 +3,11 @@ import type { Carillon } from "./client.js";
 import { deliveryOf } from "./delivery.js";
 import { enterHandler } from "./durable/handler.js";
 import type { Execution } from "./execution.js";
-import { openPlatformKey, setupKey } from "./keys.js";
+import { openPlatformKey, serveHealthKey, setupKey } from "./keys.js";
+import { adaptLogger } from "./logger.js";
 import { wrapped, type Middleware } from "./middleware.js";
-import { portablePlatform } from "./platform.js";
+import { errorText } from "./outcome.js";
+import { portablePlatform, type Logger, type Platform } from "./platform.js";
 import { whole, within } from "./range.js";
 import { tryMs } from "./retry.js";
 import { Run } from "./run.js";
@@ -22,7 +24,7 @@ import { maxTimerMs } from "./timeout.js";
 export type Handler = (execution: Execution, signal: AbortSignal) => Promise<Result> | Result;
 
 /** @internal What some handlers need to do before the first claim. `ended` is aborted when the run has ended. */
-export const preparations = new WeakMap<Handler, (stop: AbortSignal, ended: AbortSignal) => Promise<void>>();
+export const preparations = new WeakMap<Handler, (stop: AbortSignal, ended: AbortSignal, logger: Logger) => Promise<void>>();
 
 type Result = Uint8Array | string | void;
 
@@ -56,7 +58,10 @@ export interface WorkerConfig {
   waitMs?: number;
   /** How long handlers may go on after the worker was stopped, at most 2,147,483,647 ms (24 days). Default: 20 s. */
   graceMs?: number;
-  /** Is told of lost leases and of calls that fail. Default: the console. */
+  /**
+   * Logs failed attempts, lost leases and calls that fail. It receives a message and then an object with fields, except that pino
+   * receives the fields first. Default: the console.
+   */
   logger?: Pick<Console, "info" | "warn" | "error">;
   /**
    * Stores what handlers write to `execution.log` with their attempts, where the console and `getExecutionLogs` show it. Of a long
@@ -87,6 +92,12 @@ export interface WorkerConfig {
    * this is 0, if it sleeps for longer, or if the worker is stopping or has no free slot. Default: 1 s.
    */
   lingerMs?: number;
+  /**
+   * Serves `GET /healthz` at this address, such as `:8081`, while the worker runs. The probe fails for the reasons of
+   * {@link Worker.healthProblem}, and when the event loop is blocked for `maxBlockedMs`. It needs a client from `connect` of `/node`.
+   * Default, or empty: no probe; `work` in `/node` defaults to the environment's `CARILLON_HEALTH_ADDRESS`.
+   */
+  healthAddress?: string;
 }
 
 /** Claims executions and runs them. */
@@ -107,15 +118,39 @@ export class Worker {
    */
   async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
     const setup = this[setupKey];
-    const { logger } = setup.config;
-    const platform =
-      (await setup.carillon[openPlatformKey]?.(setup.config, logger)) ??
-      portablePlatform(logger, "its client has a custom or web transport; use connect from /node");
+    const { logger, healthAddress, maxBlockedMs } = setup.config;
+    let run: Run | undefined;
+    let ended: string | undefined;
+    const problem = () => ended ?? run?.problem();
+    setup.problem = problem;
+    let platform: Platform | undefined;
+    let closeProbe: (() => Promise<void>) | undefined;
     try {
-      await new Run(setup, platform).run(stop, hurry);
+      if (healthAddress !== "") {
+        closeProbe = await setup.carillon[serveHealthKey]!(healthAddress, { logger, maxBlockedMs, problem });
+      }
+      platform =
+        (await setup.carillon[openPlatformKey]?.(setup.config, logger)) ??
+        portablePlatform(logger, "its client has a custom or web transport; use connect from /node");
+      run = new Run(setup, platform);
+      await run.run(stop, hurry);
+      ended = "the worker has stopped";
+    } catch (error) {
+      ended = `the worker has failed: ${errorText(error)}`;
+      throw error;
     } finally {
-      platform.close();
+      platform?.close();
+      await closeProbe?.();
     }
+  }
+
+  /**
+   * Returns the reason why the worker cannot work, or undefined if it is healthy, for the health check of an application's own HTTP
+   * server. A worker is healthy while it runs, also if it is busy, is stopping gracefully or cannot reach the server. It is not if the
+   * server refuses it, its slots are held by stuck handlers, `isolate` cannot start a child, or its claim loop or lease thread has failed.
+   */
+  healthProblem(): string | undefined {
+    return this[setupKey].problem();
   }
 }
 
@@ -125,6 +160,8 @@ export class WorkerSetup {
   readonly handler: Handler;
   readonly config: Required<Omit<WorkerConfig, "leaseMs" | "stuckAfterMs">> & WorkerConfig;
   readonly prepare: ReturnType<typeof preparations.get>;
+  /** Checks the health of the latest run. */
+  problem: () => string | undefined = () => "the worker has not started";
 
   constructor(carillon: Carillon, config: WorkerConfig, handler: Handler) {
     if (!Array.isArray(config.queues)) {
@@ -149,9 +186,11 @@ export class WorkerSetup {
       maxStuck: config.concurrency ?? 10,
       waitForUpgradeMs: 3_600_000,
       lingerMs: 1000,
+      healthAddress: "",
       ...Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined)),
       queues: [...config.queues],
     };
+    this.config.logger = adaptLogger(this.config.logger);
     const entered: Handler = (execution, signal) => {
       const e = deliveryOf(execution); // Middleware may pass another object.
       return e ? enterHandler(e, () => handler(execution, signal)) : handler(execution, signal);
@@ -169,6 +208,12 @@ export class WorkerSetup {
     whole("prefetch", this.config.prefetch, 0, 1000);
     if (this.config.prefetch > 0 && !carillon[openPlatformKey]) {
       throw new RangeError("prefetch: want a client from connect of /node");
+    }
+    if (typeof this.config.healthAddress !== "string") {
+      throw new RangeError(`healthAddress: want text such as ":8081", is ${typeof this.config.healthAddress}`);
+    }
+    if (this.config.healthAddress !== "" && !carillon[serveHealthKey]) {
+      throw new RangeError("healthAddress: want a client from connect of /node; with another, serve healthProblem yourself");
     }
     whole("claimBytes", this.config.claimBytes, 0, 32 << 20);
     within("waitMs", this.config.waitMs, 0, 60_000);

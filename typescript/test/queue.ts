@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import type { TestContext } from "node:test";
@@ -10,7 +10,9 @@ import type { Carillon, Handler, IsolateOptions, JobOptions, NodeOptions, Worker
 import { ExecutionState, type Execution } from "@carillon-scheduler/client/v1";
 import { eventually } from "./server.js";
 
-export interface ProgramOptions extends Partial<WorkerConfig>, Pick<IsolateOptions, "mode"> {
+export interface ProgramOptions extends Partial<WorkerConfig>, Pick<IsolateOptions, "mode" | "killAfterMs"> {
+  /** The URL of a module that replaces unruly.js. */
+  module?: string;
   address?: string;
   client?: NodeOptions;
 }
@@ -55,6 +57,12 @@ export class Queue {
     return last!;
   }
 
+  /** Runs a job, and returns its result. */
+  async run(kind: string, argument?: unknown): Promise<unknown> {
+    const { result } = await this.reaches(await this.add(kind, {}, argument), "SUCCEEDED");
+    return result.length > 0 ? JSON.parse(Buffer.from(result).toString()) : undefined;
+  }
+
   /** Moves the clock beyond the end of leases of 1 s, in steps after each of which they must be renewed. */
   async expectRenewals(...ids: string[]): Promise<void> {
     for (let step = 0; step < 2; step++) {
@@ -77,6 +85,12 @@ export class Queue {
     return read();
   }
 
+  /** Waits until a process has ended. */
+  dies(pid: number): Promise<void> {
+    const hasEnded = () => !existsSync(`/proc/${pid}`) || /\) Z /.test(readFileSync(`/proc/${pid}/stat`, "utf8"));
+    return eventually(hasEnded, () => `process ${pid} has ended\n${this.log}`);
+  }
+
   unblock(): void {
     writeFileSync(this.gate, "");
   }
@@ -93,10 +107,10 @@ export class Queue {
   }
 
   /** Runs a worker in a process group of its own until the test ends. */
-  spawn(options: ProgramOptions = {}, env: NodeJS.ProcessEnv = {}, program = "dist/test/unruly-program.js") {
+  spawn(options: ProgramOptions = {}, env: NodeJS.ProcessEnv = {}, program = "dist/test/unruly-program.js", runtime = [process.execPath]) {
     const argument = JSON.stringify({ address: this.#address, queues: [this.name], leaseMs: 1000, ...options });
-    const child = spawn(process.execPath, [program, argument], { detached: true, env: { ...process.env, ...env } });
-    child.stderr.on("data", (chunk: Buffer) => (this.log += chunk.toString()));
+    const child = spawn(runtime[0]!, [...runtime.slice(1), program, argument], { detached: true, env: { ...process.env, ...env } });
+    [child.stdout, child.stderr].forEach((output) => output.on("data", (chunk: Buffer) => (this.log += chunk.toString())));
     const ended = once(child, "close");
     this.#t.after(() => (child.kill("SIGKILL"), ended));
     return { pid: child.pid!, ended };

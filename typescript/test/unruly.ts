@@ -3,7 +3,7 @@ import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { threadId } from "node:worker_threads";
 import { connect, Kind, NonRetryable, RetryAfter, route, Snooze, TimedOut, type Execution } from "@carillon-scheduler/client/node";
 
@@ -20,14 +20,51 @@ function block(gate: string, text = String(process.pid)): void {
 
 const handlers: Record<string, (argument: string, e: Execution, signal: AbortSignal) => unknown> = {
   identity,
+  echo: (argument) => argument,
+  durable: (_, e) => e.run("step", () => "recorded"),
   block: (gate) => block(gate),
   blockWithSubprocess: (gate) => block(gate, String(spawn("sleep", ["600"]).pid)),
+  blockWithDetached: (gate) => block(gate, String(spawn("sleep", ["600"], { detached: true, stdio: "ignore" }).pid)),
+  blockWithGrandchild(gate) {
+    spawn("sh", ["-c", 'trap "" TERM; sleep 600 & echo $! >"$0.reached"; wait', gate]);
+    return sleep(3_600_000);
+  },
+  blockInSubprocess: (gate) => execFileSync("sh", ["-c", 'trap "" TERM; echo $$ >"$0.reached"; exec sleep 600', gate]),
+  leaveSubprocess: () => spawn("sleep", ["600"]).pid,
+  crashWithSubprocess(gate) {
+    writeFileSync(`${gate}.reached`, String(spawn("sleep", ["600"]).pid));
+    process.exit(3);
+  },
+  cleanUpAfterSubprocess(gate) {
+    try {
+      execFileSync("sh", ["-c", 'echo $$ >"$0.reached"; exec sleep 600', gate]);
+    } finally {
+      execFileSync("sh", ["-c", ': >"$0.cleaned"', gate]);
+    }
+  },
+  cleanUpAtExit(gate) {
+    process.on("exit", () => writeFileSync(`${gate}.cleaned`, ""));
+    writeFileSync(`${gate}.reached`, String(process.pid));
+    return sleep(3_600_000);
+  },
+  printAndBlock(gate) {
+    ["first line", "second line é", "third line"].forEach((line) => console.error(line));
+    block(gate);
+  },
+  async blockAndWait(gate, _, signal) {
+    const signalled = Promise.all([once(process, "SIGINT"), once(process, "SIGTERM")]);
+    block(gate);
+    await signalled;
+    await setImmediate();
+    return signal.aborted ? "interrupted" : "not interrupted";
+  },
   async blockOnRequest(gate) {
     while (!existsSync(`${gate}.requested`)) {
       await sleep(20);
     }
     block(gate);
   },
+  pause: (_, __, signal) => sleep(1, undefined, { signal }),
   hang: () => sleep(3_600_000),
   readPipe: (path) => (execFileSync("mkfifo", [path]), readFile(path)),
   async obey(_, __, signal) {

@@ -7,6 +7,7 @@ import { JournalKind, JournalState, type JournalEntry } from "../gen/carillon/v1
 import { decodeJson, findRounding } from "../json.js";
 import { isTruncated, unavailableReason } from "../result.js";
 import { durationFromMs } from "../time.js";
+import { currentTrace, withTrace } from "../trace.js";
 import { Calls } from "./calls.js";
 import { Entries } from "./entries.js";
 import { Failures } from "./failures.js";
@@ -100,10 +101,11 @@ export class Journal {
 
   async start(step: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
     const name = this.#entryName(step);
+    const trace = currentTrace();
     await this.#use(name, JournalKind.CHILD);
     const work = async () => {
       this.#replay.usedNames.delete(name); // The name stays free if the kind refuses the argument.
-      const value = job();
+      const value = withTrace(job(), trace);
       this.#replay.usedNames.add(name);
       return this.#record(name, { case: "child", value });
     };

@@ -2,6 +2,7 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { NonRetryable, RetryAfter } from "../execution.js";
 import { StepPolicySchema, type JournalFailureSchema, type StepPolicy } from "../gen/carillon/v1/journal_service_pb.js";
+import { typeOf } from "../origin.js";
 import { causes, errorText } from "../outcome.js";
 import { whole, within } from "../range.js";
 import { durationFromMs } from "../time.js";
@@ -49,12 +50,4 @@ export function describeError(error: unknown): MessageInitShape<typeof JournalFa
   } catch {
     return { error: "what the function has thrown cannot be read" };
   }
-}
-
-/** Many subclasses of Error do not set a name. */
-function typeOf(error: unknown): string {
-  if (!(error instanceof Error)) {
-    return typeof error;
-  }
-  return String(error.name === "Error" ? error.constructor.name : error.name);
 }

@@ -1,28 +1,39 @@
 import type { Delivery } from "../delivery.js";
 import { Release, type Execution } from "../execution.js";
-import { deliveryKey } from "../keys.js";
+import { deliveryKey, errorTypeKey } from "../keys.js";
+import { typeOf } from "../origin.js";
 import { errorText } from "../outcome.js";
 import { currentWaitObserver, type WaitObserver } from "../result-waits.js";
+import type { FinalFailure } from "../sentry.js";
+import { currentTrace, withTrace, type TraceHeaders } from "../trace.js";
 import { packError, unpackError, type Done, type FromChild, type ServerCall } from "./protocol.js";
 import type { Spawn, Spawned } from "./spawn.js";
+import { killAll, signalAll } from "./subprocesses.js";
 
 /** Tests extend these, so that they do not depend on the machine's speed. */
 export const timing = {
-  /** How long a child has to end its job, or to exit, before it is killed. */
+  /** The default of the option. */
   killAfterMs: 1000,
+  /** How long a child has to send its telemetry, as before it exits. */
+  flushMs: 5000,
+  /** How long a child that is being killed has to run its listeners for "exit". */
+  listenersMs: 250,
   /** How long a killed child may take to end. */
   exitMs: 1000,
 };
 /** How long a child may take to load its module. */
 const loadMs = 60_000;
 
-async function callServer(e: Delivery, call: ServerCall): Promise<unknown> {
+async function callServer(e: Delivery, call: ServerCall, trace: TraceHeaders | undefined): Promise<unknown> {
   if (call.method === "items") {
     return e.listItems(call.step, call.pageToken);
   }
   const { store } = e.openJournal()!;
   switch (call.method) {
     case "record":
+      if (call.entry.case === "child") {
+        call.entry.value = withTrace(call.entry.value, trace); // OpenTelemetry may be set up only in the worker.
+      }
       return store.record(call.name, call.entry);
     case "poll":
       return store.poll(call.poll);
@@ -31,24 +42,31 @@ async function callServer(e: Delivery, call: ServerCall): Promise<unknown> {
   }
 }
 
+interface RunOptions {
+  measuresMemory: boolean;
+  killAfterMs: number;
+}
+
 /** The worker's handle on one process or thread. */
 export class Child {
   /** Rejects if the module cannot be loaded. */
   readonly loaded: Promise<void>;
   jobs = 0;
   memoryBytes = 0;
+  hasSentry = false;
   readonly #url: string;
   readonly #spawned: Spawned;
   #state: "alive" | "ending" | "ended" = "alive";
   /** Receives the response to the request in progress, or the reason why the child has ended. */
   #respond: ((end: Done | Error) => void) | undefined;
-  #job: { e: Delivery; execution: Execution; observer: WaitObserver | undefined } | undefined;
-  #logger: Pick<Console, "warn"> = console;
+  #job: { e: Delivery; execution: Execution; observer: WaitObserver | undefined; trace: TraceHeaders | undefined } | undefined;
+  #logger: Pick<Console, "warn">;
   #crash: Error | undefined;
   #killTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(spawn: Spawn, url: string) {
+  constructor(spawn: Spawn, url: string, logger: Pick<Console, "warn">) {
     this.#url = url;
+    this.#logger = logger;
     this.#spawned = spawn((message) => this.#receive(message), (error) => this.#exited(error));
     this.loaded = this.#load();
   }
@@ -58,20 +76,24 @@ export class Child {
   }
 
   /** Runs a job. If the signal is aborted, it settles only when the handler has ended or the child is dead. */
-  async run(execution: Execution, signal: AbortSignal, measuresMemory: boolean): Promise<Uint8Array | undefined> {
+  async run(execution: Execution, signal: AbortSignal, { measuresMemory, killAfterMs }: RunOptions): Promise<Uint8Array | undefined> {
     const e = execution[deliveryKey];
     const { headers, payload, progress } = execution; // Middleware may have replaced them.
+    let interruption: ReturnType<typeof setTimeout> | undefined;
     const abort = () => {
+      interruption = this.#interruptSubprocessesIn(killAfterMs / 2);
       this.#spawned.send({ carillon: "abort", reason: packError(signal.reason) });
-      this.#killIn(timing.killAfterMs, new Error(`the worker ended it, because it ignored its signal (${errorText(signal.reason)})`));
+      this.#killIn(killAfterMs, new Error(`the worker ended it, because it ignored its signal (${errorText(signal.reason)})`));
     };
     // Cloning a view would copy its whole buffer, which has the payloads of the other jobs too.
     const lease = { ...e.lease, headers: { ...headers }, payload: new Uint8Array(payload), progress: new Uint8Array(progress) };
     this.jobs++;
-    this.#job = { e, execution, observer: currentWaitObserver() };
+    this.#job = { e, execution, observer: currentWaitObserver(), trace: currentTrace() };
     this.#logger = e.logger;
     const { lingerMs, forcesReplay } = e;
-    this.#spawned.send({ carillon: "run", lease, capturesLogs: e.log.onLines !== undefined, measuresMemory, lingerMs, forcesReplay });
+    const trace = this.#job.trace ?? { traceparent: headers.traceparent, tracestate: headers.tracestate };
+    const capturesLogs = e.log.onLines !== undefined;
+    this.#spawned.send({ carillon: "run", lease, trace, capturesLogs, measuresMemory, lingerMs, forcesReplay });
     // The replay happens in the child, which mutes and checks it.
     e.log.isMuted = false;
     e.forcesReplay = false;
@@ -81,17 +103,26 @@ export class Child {
       return await this.#response();
     } finally {
       signal.removeEventListener("abort", abort);
+      clearTimeout(interruption);
       e.isKillable = false;
       this.#job = undefined;
     }
   }
 
+  /** Sends events through the Sentry of a child that has no job. */
+  async capture(failures: FinalFailure[]): Promise<void> {
+    const packed = failures.map(({ error, tags, trace }) => ({ error: packError(error), tags, trace }));
+    this.#spawned.send({ carillon: "capture", failures: packed });
+    this.#killIn(timing.flushMs, new Error("it did not send its events in time"));
+    await this.#response();
+  }
+
   /** Ends a child that has no job. */
-  retire(): void {
+  retire(killAfterMs = timing.flushMs): void {
     if (this.isAlive) {
       this.#state = "ending";
-      this.#spawned.send({ carillon: "exit" });
-      this.#killIn(timing.killAfterMs);
+      this.#spawned.exit();
+      this.#killIn(killAfterMs);
     }
   }
 
@@ -118,6 +149,7 @@ export class Child {
     if (!("carillon" in end)) {
       throw end;
     }
+    this.hasSentry = end.hasSentry;
     this.memoryBytes = end.memoryBytes ?? 0;
     if (end.error) {
       throw unpackError(end.error);
@@ -125,15 +157,33 @@ export class Child {
     return end.result;
   }
 
+  /** Lets a handler that waits for a subprocess, even in a synchronous call, reach its `finally`. What its cleanup starts is spared. */
+  #interruptSubprocessesIn(ms: number): ReturnType<typeof setTimeout> {
+    const earlier = new Set(this.#spawned.subprocesses());
+    return setTimeout(() => signalAll(this.#spawned.subprocesses().filter((pid) => earlier.has(pid)), "SIGTERM"), ms);
+  }
+
   #killIn(ms: number, why?: Error): void {
-    clearTimeout(this.#killTimer);
-    this.#killTimer = setTimeout(() => {
+    this.#after(ms, () => {
       this.#state = "ending";
-      this.#crash ??= why;
-      this.#spawned.kill();
-      // One that survives this, such as a thread in a system call, counts as stuck.
-      this.#killTimer = setTimeout(() => this.#job && (this.#job.e.isKillable = false), timing.exitMs);
-    }, ms);
+      this.#crash ??= why && Object.assign(why, { stack: String(why) });
+      killAll(() => this.#spawned.subprocesses());
+      this.#spawned.send({ carillon: "die" });
+      this.#after(timing.listenersMs, () => this.#kill());
+    });
+  }
+
+  #kill(): void {
+    killAll(() => this.#spawned.subprocesses());
+    this.#spawned.kill();
+    // One that survives this, such as a thread in a system call, counts as stuck.
+    this.#after(timing.exitMs, () => this.#job && (this.#job.e.isKillable = false));
+  }
+
+  /** Schedules the next step of killing the child. */
+  #after(ms: number, step: () => void): void {
+    clearTimeout(this.#killTimer);
+    this.#killTimer = setTimeout(step, ms);
   }
 
   /** Handles a message. Others than these come from the application's own use of the channel. */
@@ -153,7 +203,7 @@ export class Child {
       case "progress":
         return this.#job?.execution.setProgress(message.progress);
       case "request":
-        return this.#job && callServer(this.#job.e, message.call)
+        return this.#job && callServer(this.#job.e, message.call, this.#job.trace)
           .then((value) => ({ value }), (error) => ({ error: packError(error) }))
           .then((response) => this.isAlive && this.#spawned.send({ carillon: "response", request: message.request, ...response }));
       case "endPoll":
@@ -171,6 +221,7 @@ export class Child {
 
   #exited(error: Error): void {
     error.cause ??= this.#crash;
+    Object.defineProperty(error, errorTypeKey, { value: error.cause === undefined ? "Crash" : typeOf(error.cause) });
     error.stack = String(error); // Its frames are the worker's, not the handler's.
     if (this.#respond) {
       this.#respond(error);

@@ -9,11 +9,17 @@ import { nodeRuntime } from "../durable/runtime.js";
 import type { JournalStore } from "../durable/store.js";
 import { Suspended } from "../durable/types.js";
 import { Execution } from "../execution.js";
+import { killAtExit } from "../exit.js";
 import { awaitedKey, deliveryKey } from "../keys.js";
 import { resultBytes } from "../outcome.js";
+import { flushSentry, hasSentry, hideFromSentry, isSentryListener, sendToSentry, withSentryScopes } from "../sentry.js";
+import { continueTrace, flushSpans } from "../trace.js";
 import { observeWaits } from "../wait-context.js";
 import type { Handler } from "../worker.js";
-import { childKey, packError, unpackError, type Done, type FromChild, type ServerCall, type ToChild } from "./protocol.js";
+import { unwrapMessage, wrapMessage } from "./channel.js";
+import { forwardOutput } from "./output.js";
+import { childKey, packError, unpackError, type Done, type FromChild, type RunJob, type ServerCall, type ToChild } from "./protocol.js";
+import { threadDirectory, watchSubprocesses } from "./subprocesses.js";
 
 declare const load: Load;
 
@@ -22,15 +28,19 @@ const orphanWatch = (parentPid: number) => `setInterval(() => process.ppid === $
 
 let handler: Handler;
 let current: Delivery | undefined;
+/** Whether the worker waits for the end of a job, which is a moment longer than `current` is set. */
+let hasJob = false;
+let hasCrashed = false;
 /** The callers that wait for the worker's responses, by the number of the request. */
 const callers = new Map<number, (response: ToChild & { carillon: "response" }) => void>();
 let requests = 0;
+const subprocessesEnded = parentPort ? watchSubprocesses((change) => send({ carillon: "subprocess", ...change })) : undefined;
 
 function send(message: FromChild): void {
   if (parentPort) {
     parentPort.postMessage(message);
   } else {
-    process.send!(message, () => {}); // It fails only if the worker is gone.
+    process.send!(wrapMessage(message), () => {}); // It fails only if the worker is gone.
   }
 }
 
@@ -38,7 +48,7 @@ function send(message: FromChild): void {
 function hideBootstrap(args: string[]): void {
   ["__dirname", "__filename", "exports", "module", "require"].forEach((name) => Reflect.deleteProperty(globalThis, name));
   process.argv.splice(1, Infinity, process.execPath, ...args); // No module may take itself for the main one.
-  if (!parentPort) {
+  if (process.execArgv.at(-2) === "--eval" && !parentPort) {
     process.execArgv.splice(-2);
   }
 }
@@ -57,7 +67,7 @@ async function loadHandler({ url, parentPid, args }: ToChild & { carillon: "load
   handler = found as Handler;
 }
 
-async function run({ lease, capturesLogs, lingerMs, forcesReplay }: ToChild & { carillon: "run" }): Promise<Uint8Array> {
+async function run({ lease, trace, capturesLogs, lingerMs, forcesReplay }: RunJob): Promise<Uint8Array> {
   const e = (current = new Execution(lease)[deliveryKey]);
   // What a handler leaves running must not write to the next job.
   const forward = (message: FromChild) => current === e && send(message);
@@ -92,7 +102,8 @@ async function run({ lease, capturesLogs, lingerMs, forcesReplay }: ToChild & { 
     };
   }
   try {
-    const handle = () => withDurableOutcome(e, () => enterHandler(e, () => handler(e.execution, e.control.signal)));
+    const enter = () => withSentryScopes(e, () => enterHandler(e, () => handler(e.execution, e.control.signal)));
+    const handle = () => withDurableOutcome(e, () => continueTrace(trace, enter));
     return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), handle));
   } finally {
     if (e.journal) {
@@ -117,31 +128,76 @@ function memoryBytes(): number {
   return parentPort ? heapUsed + external : rss;
 }
 
+async function capture({ failures }: ToChild & { carillon: "capture" }): Promise<undefined> {
+  await sendToSentry(failures.map((failure) => ({ ...failure, error: unpackError(failure.error) })));
+}
+
+/** Exits once the spans and events that the application has buffered are sent. */
+async function exit(): Promise<void> {
+  await Promise.allSettled([flushSpans(), flushSentry(), subprocessesEnded?.()]);
+  process.exit();
+}
+
+/** Ends as if it were killed, but runs the listeners for "exit" first, with which libraries remove lock files and temporary files. */
+async function die(): Promise<void> {
+  if (parentPort) {
+    await subprocessesEnded!();
+  } else {
+    killAtExit();
+  }
+  process.exit(1);
+}
+
+/** Tells the worker the cause of a crash. If that ends a job, the worker decides whether Sentry gets an event. */
+function reportCrash(error: unknown): void {
+  if (!process.listeners("uncaughtException").every(isSentryListener)) {
+    return;
+  }
+  hasCrashed = true;
+  send({ carillon: "crashed", error: packError(error) });
+  if (hasJob && parentPort) {
+    process.exit(1); // Sentry would capture the thread's "error" event.
+  } else if (hasJob && hasSentry()) {
+    hideFromSentry(error);
+  }
+}
+
 async function respond(work: Promise<Uint8Array | undefined>, measuresMemory: boolean): Promise<void> {
   const end: Partial<Done> = await work.then((result) => ({ result }), (error) => ({ error: packError(error) }));
   // A rejection that the handler left unhandled crashes the child first, and so does not fail the next job.
-  setImmediate(() => send({ carillon: "done", ...end, memoryBytes: measuresMemory ? memoryBytes() : 0 }));
+  setImmediate(() => {
+    hasJob = false;
+    // Bun and Sentry let a process that has crashed run for a moment.
+    if (!hasCrashed) {
+      send({ carillon: "done", ...end, memoryBytes: measuresMemory ? memoryBytes() : 0, hasSentry: hasSentry() });
+    }
+  });
 }
 
-(parentPort ?? process).on("message", (message: ToChild) => {
+(parentPort ?? process).on("message", (received: ToChild) => {
+  const message = unwrapMessage(received);
   switch (message.carillon) {
     case "load":
       return void respond(loadHandler(message), false);
     case "run":
+      hasJob = true;
       return void respond(run(message), message.measuresMemory);
+    case "capture":
+      return void respond(capture(message), false);
     case "abort":
       return current?.control.abort(unpackError(message.reason));
     case "response":
       callers.get(message.request)?.(message);
       return callers.delete(message.request);
     case "exit":
-      process.exit();
+      return void exit();
+    case "die":
+      return void die();
   }
 });
-process.on("uncaughtExceptionMonitor", (error) => {
-  if (!parentPort && process.listenerCount("uncaughtException") === 0) {
-    send({ carillon: "crashed", error: packError(error) });
-  }
-});
+process.on("uncaughtExceptionMonitor", reportCrash);
+if (parentPort) {
+  forwardOutput((stream, chunk) => send({ carillon: "output", stream, chunk }));
+}
 Object.assign(globalThis, { [childKey]: true });
-send({ carillon: "started" });
+send({ carillon: "started", threadDirectory: parentPort ? threadDirectory() : undefined });

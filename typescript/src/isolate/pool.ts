@@ -1,12 +1,16 @@
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
+import type { Delivery } from "../delivery.js";
 import { Release, type Execution } from "../execution.js";
 import { deliveryKey } from "../keys.js";
-import { whole } from "../range.js";
+import { errorText } from "../outcome.js";
+import { whole, within } from "../range.js";
+import type { SentrySink } from "../sentry.js";
+import { maxTimerMs } from "../timeout.js";
 import { preparations, type Handler } from "../worker.js";
-import { Child } from "./child.js";
+import { Child, timing } from "./child.js";
 import { childKey } from "./protocol.js";
-import { spawnProcess, spawnThread } from "./spawn.js";
+import { isSingleExecutable, spawnProcess, spawnThread } from "./spawn.js";
 
 /** Options of {@link isolate}. */
 export interface IsolateOptions {
@@ -19,6 +23,11 @@ export interface IsolateOptions {
   maxJobs?: number;
   /** Replaces it after a job that leaves it larger than this: a process's resident size, or a thread's heap and buffers. Default: no limit. */
   maxMemoryBytes?: number;
+  /**
+   * How long a handler has to end after its signal was aborted, before it is killed. Halfway through, the subprocesses that it had
+   * started get SIGTERM. At most 24 days. Default: 1 s.
+   */
+  killAfterMs?: number;
 }
 
 /**
@@ -27,11 +36,13 @@ export interface IsolateOptions {
  *     await work(carillon, { queues: ["video"], concurrency: 4 }, isolate(new URL("./tasks.js", import.meta.url)));
  *
  * Each runs one job at a time, so a crash fails only that job. They are started on demand, are reused, and end with the worker. One
- * whose handler is still running a second after its signal was aborted is killed. `module` is a URL or an absolute path.
+ * whose handler is still running `killAfterMs` after its signal was aborted is killed with its subprocesses.
+ * `module` is a URL or an absolute path.
  */
 export function isolate(module: URL | string, options: IsolateOptions = {}): Handler {
   const url = isAbsolute(String(module)) ? pathToFileURL(String(module)).href : String(module);
   const { mode = "process", maxJobs = Number.MAX_SAFE_INTEGER, maxMemoryBytes = Number.MAX_SAFE_INTEGER } = options;
+  const { killAfterMs = timing.killAfterMs } = options;
   if (!URL.canParse(url)) {
     throw new RangeError(`isolate: want a URL or an absolute path, such as new URL("./tasks.js", import.meta.url), is ${url}`);
   }
@@ -41,14 +52,22 @@ export function isolate(module: URL | string, options: IsolateOptions = {}): Han
   if (mode !== "process" && mode !== "thread") {
     throw new RangeError(`mode: want process or thread, is ${String(mode)}`);
   }
+  if (mode === "process" && isSingleExecutable()) {
+    throw new Error('isolate: a program that is compiled to one executable cannot start a handler in a process; use mode: "thread"');
+  }
   whole("maxJobs", maxJobs, 1, Number.MAX_SAFE_INTEGER);
   whole("maxMemoryBytes", maxMemoryBytes, 1, Number.MAX_SAFE_INTEGER);
+  within("killAfterMs", killAfterMs, 0, maxTimerMs);
 
   const pools = new WeakMap<AbortSignal, Pool>();
-  const poolOf = (ended: AbortSignal) => pools.get(ended) ?? pools.set(ended, new Pool(url, { mode, maxJobs, maxMemoryBytes }, ended)).get(ended)!;
+  const poolOf = (ended: AbortSignal, logger: Pick<Console, "warn">) => {
+    const pool = pools.get(ended) ?? new Pool(url, { mode, maxJobs, maxMemoryBytes, killAfterMs }, ended, logger);
+    pools.set(ended, pool);
+    return pool;
+  };
   const withoutWorker = new AbortController().signal;
-  const handler: Handler = (e, signal) => poolOf(e[deliveryKey].runEnded ?? withoutWorker).run(e, signal);
-  preparations.set(handler, (stop, ended) => poolOf(ended).prepare(stop));
+  const handler: Handler = (e, signal) => poolOf(e[deliveryKey].runEnded ?? withoutWorker, e[deliveryKey].logger).run(e, signal);
+  preparations.set(handler, (stop, ended, logger) => poolOf(ended, logger).prepare(stop));
   return handler;
 }
 
@@ -57,10 +76,12 @@ class Pool {
   readonly #url: string;
   readonly #options: Required<IsolateOptions>;
   readonly #ended: AbortSignal;
+  readonly #logger: Pick<Console, "warn">;
   readonly #idle: Child[] = [];
 
-  constructor(url: string, options: Required<IsolateOptions>, ended: AbortSignal) {
+  constructor(url: string, options: Required<IsolateOptions>, ended: AbortSignal, logger: Pick<Console, "warn">) {
     this.#url = url;
+    this.#logger = logger;
     this.#options = options;
     this.#ended = ended;
     ended.addEventListener("abort", () => this.#idle.splice(0).forEach((child) => child.retire()));
@@ -79,17 +100,40 @@ class Pool {
 
   async run(e: Execution, signal: AbortSignal): Promise<Uint8Array | undefined> {
     e.enforceTimeout();
-    const { timeout } = e[deliveryKey];
-    timeout?.pause(); // Starting a child is not the job's time.
-    const child = await this.#take(signal).finally(() => timeout?.resume());
+    const delivery = e[deliveryKey];
+    const { maxMemoryBytes, killAfterMs } = this.#options;
+    const child = await this.#takeFor(delivery, signal);
     try {
       signal.throwIfAborted();
-      return await child.run(e, signal, this.#options.maxMemoryBytes < Number.MAX_SAFE_INTEGER);
+      return await child.run(e, signal, { measuresMemory: maxMemoryBytes < Number.MAX_SAFE_INTEGER, killAfterMs });
     } finally {
+      delivery.sentryOfChild = child.hasSentry ? this.#capture : undefined;
       if (signal.aborted) {
-        child.retire(); // The handler may have returned without stopping its work.
+        child.retire(killAfterMs); // The handler may have returned without stopping its work.
       }
       this.#put(child);
+    }
+  }
+
+  /** Any child can send the events, since the one that ran the job may have died. */
+  readonly #capture: SentrySink = async (failures) => {
+    const child = await this.#take(this.#ended);
+    await child.capture(failures).finally(() => this.#put(child));
+  };
+
+  async #takeFor({ timeout, reportStart }: Delivery, signal: AbortSignal): Promise<Child> {
+    timeout?.pause(); // Starting a child is not the job's time.
+    try {
+      const child = await this.#take(signal);
+      reportStart(undefined);
+      return child;
+    } catch (error) {
+      if (!signal.aborted && !(error instanceof Release)) {
+        reportStart(errorText(error));
+      }
+      throw error;
+    } finally {
+      timeout?.resume();
     }
   }
 
@@ -99,7 +143,7 @@ class Pool {
     while (child && !child.isAlive) {
       child = this.#idle.pop();
     }
-    const taken = child ?? new Child(this.#options.mode === "process" ? spawnProcess : spawnThread, this.#url);
+    const taken = child ?? new Child(this.#options.mode === "process" ? spawnProcess : spawnThread, this.#url, this.#logger);
     return new Promise((resolve, reject) => {
       const abort = () => {
         this.#put(taken); // It goes on loading for the next job.

@@ -6,24 +6,43 @@ import { NeedsNewerServer, NeedsNewerWorker } from "../errors.js";
 import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../execution.js";
 import type { LogLevel } from "../gen/carillon/v1/execution_pb.js";
 import type { Lease } from "../gen/carillon/v1/worker_service_pb.js";
+import { errorTypeKey } from "../keys.js";
+import { typeOf } from "../origin.js";
 import { causes, messageOf, traceOf } from "../outcome.js";
+import type { FinalFailure } from "../sentry.js";
+import type { TraceHeaders } from "../trace.js";
+import type { SubprocessChange } from "./subprocesses.js";
 
 /** A global that is set in children. A module that started children of its own would do so without end. */
 export const childKey = Symbol.for("carillon.isolated");
 
 export type ToChild =
   | { carillon: "load"; url: string; parentPid: number; args: string[] }
-  | { carillon: "run"; lease: Lease; capturesLogs: boolean; measuresMemory: boolean; lingerMs: number; forcesReplay: boolean }
+  | RunJob
+  | { carillon: "capture"; failures: FinalFailure<PackedError[]>[] }
   | { carillon: "abort"; reason: PackedError[] }
   | { carillon: "response"; request: number; value?: unknown; error?: PackedError[] }
-  | { carillon: "exit" };
+  | { carillon: "exit" }
+  | { carillon: "die" };
 
-/** The response to "load" and to "run". */
+export interface RunJob {
+  carillon: "run";
+  lease: Lease;
+  /** The worker's active span, which middleware may have started, or else the job's. */
+  trace: TraceHeaders;
+  capturesLogs: boolean;
+  measuresMemory: boolean;
+  lingerMs: number;
+  forcesReplay: boolean;
+}
+
+/** The response to "load", "run" and "capture". */
 export interface Done {
   carillon: "done";
   result?: Uint8Array;
   error?: PackedError[];
   memoryBytes?: number;
+  hasSentry: boolean;
 }
 
 /** A call that the worker makes for a child, since it has the credentials. */
@@ -36,7 +55,9 @@ export type ServerCall =
 
 export type FromChild =
   | Done
-  | { carillon: "started" }
+  | { carillon: "started"; threadDirectory?: string }
+  | ({ carillon: "subprocess" } & SubprocessChange)
+  | { carillon: "output"; stream: "stdout" | "stderr"; chunk: Uint8Array }
   | { carillon: "crashed"; error: PackedError[] }
   | { carillon: "log"; level: LogLevel; text: string }
   | { carillon: "warn"; text: string }
@@ -56,6 +77,7 @@ const classes = [
 
 interface PackedError {
   type: number;
+  typeName: string;
   message: string;
   stack: string | undefined;
   fields: Record<string, unknown>;
@@ -68,6 +90,7 @@ export function packError(thrown: unknown): PackedError[] {
     const chain = [thrown, ...causes(thrown).slice(1).filter((cause) => cause instanceof Error || typeof cause === "string")];
     return chain.map((error) => ({
       type: classes.findIndex((type) => error instanceof type),
+      typeName: typeOf(error),
       message: messageOf(error),
       stack: traceOf(error) || undefined,
       fields: error instanceof Error ? Object.fromEntries(Object.entries({ ...error, name: error.name }).filter(isSimple)) : {},
@@ -78,8 +101,9 @@ export function packError(thrown: unknown): PackedError[] {
 }
 
 export function unpackError([first, ...rest]: PackedError[]): Error {
-  const { type, message, stack, fields } = first!;
+  const { type, typeName, message, stack, fields } = first!;
   const error = new Error(message, rest.length > 0 ? { cause: unpackError(rest) } : undefined);
   Object.setPrototypeOf(error, (classes[type] ?? Error).prototype);
+  Object.defineProperty(error, errorTypeKey, { value: typeName });
   return Object.assign(error, fields, { stack });
 }

@@ -62,6 +62,10 @@ export class LeaseGuard implements Platform {
     return setImmediate().then(() => setImmediate()).then(() => void (this.#sliceBegan = performance.now()));
   }
 
+  problem(): string | undefined {
+    return this.#thread.problem();
+  }
+
   close(): void {
     this.#thread.close(this.run);
   }

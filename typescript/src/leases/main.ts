@@ -6,7 +6,7 @@ import type { Endpoints } from "../endpoint.js";
 import { sleep } from "../time.js";
 import { Batch, type TrackedLease } from "./batch.js";
 import { Network } from "./network.js";
-import { sharedNow, type Call, type Note, type Reply, type Request } from "./protocol.js";
+import { alignClock, sharedNow, type Call, type Note, type Reply, type Request } from "./protocol.js";
 import { Renewer } from "./renewer.js";
 import { Stage } from "./table.js";
 import { report, Watchdog } from "./watchdog.js";
@@ -18,7 +18,8 @@ const checkMs = 100;
 /** How long each step of ending the process may take. */
 const exitStepMs = 2000;
 
-const settings = workerData as { endpoints: Endpoints; notes: MessagePort; isDebugged: boolean; dnsOrder: "verbatim" };
+const settings = workerData as { endpoints: Endpoints; notes: MessagePort; isDebugged: boolean; dnsOrder: "verbatim"; clockOrigin: number };
+alignClock(settings.clockOrigin);
 const network = new Network(settings.endpoints);
 const runs = new Map<number, { renewer: Renewer; watchdog: Watchdog }>();
 const batches = new Map<number, Batch>();

@@ -9,8 +9,20 @@ import { ConnectError, type Code } from "@connectrpc/connect";
 import type { CompleteItem } from "../gen/carillon/v1/worker_service_pb.js";
 import type { BlockingLimits } from "../platform.js";
 
-/** Milliseconds on a monotonic clock that all threads share. */
-export const sharedNow = () => Number(process.hrtime.bigint() / 1000n) / 1000;
+let clockOffsetMs = 0;
+
+/** Milliseconds on a monotonic clock that the threads share. */
+export const sharedNow = () => Number(process.hrtime.bigint() / 1000n) / 1000 + clockOffsetMs;
+
+/** Returns the time of day at which this thread's `sharedNow` was 0. */
+export const clockOrigin = () => Date.now() - sharedNow();
+
+/** Adopts the clock of another thread. In Bun and Deno, each thread's begins at its own start. */
+export function alignClock(origin: number): void {
+  if (process.versions.bun || process.versions.deno) {
+    clockOffsetMs += clockOrigin() - origin;
+  }
+}
 
 export type HeaderList = [string, string][];
 

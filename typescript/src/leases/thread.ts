@@ -1,13 +1,16 @@
 import { getDefaultResultOrder } from "node:dns";
-import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
+import { MessageChannel, type MessagePort, type Worker } from "node:worker_threads";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { threadBootstrap } from "../bootstrap.js";
 import type { Endpoints } from "../endpoint.js";
 import { program } from "../gen/leases-program.js";
+import { errorText } from "../outcome.js";
 import { unguardedWarning, type BlockingLimits, type Logger } from "../platform.js";
-import { unpackError, type Call, type Note, type Reply, type Request, type Response } from "./protocol.js";
+import { StallDetector } from "../stall.js";
+import { startThread } from "../thread.js";
+import { clockOrigin, unpackError, type Call, type Note, type Reply, type Request, type Response } from "./protocol.js";
 
-const networkFlags = (flags: string[] = []) => flags.filter((flag) => /^--(tls-m(in|ax)-|no-network-family|use-system-ca|network-family.*=)/.test(flag));
+/** The thread pings ten times a second. After this long without a ping, it is stuck. */
+const maxSilenceMs = 60_000;
 
 /** The application's handle on a lease thread. The thread ends when it has neither runs nor calls. */
 export class LeaseThread {
@@ -20,19 +23,18 @@ export class LeaseThread {
   readonly #calls = new Map<number, (result: Response | ConnectError) => void>();
   #state: "starting" | "ready" | "ended" = "starting";
   #lastId = 0;
+  readonly #pings = new StallDetector();
+  #failure: string | undefined;
 
   constructor(endpoints: Endpoints) {
     const { port1, port2: notes } = new MessageChannel();
     const isDebugged = /--inspect|js-debug/.test(`${process.execArgv.join(" ")} ${process.env.NODE_OPTIONS}`);
     this.#notes = port1;
-    this.#worker = new Worker(threadBootstrap, {
-      eval: true,
-      workerData: { program, endpoints, notes, isDebugged, dnsOrder: getDefaultResultOrder() },
-      transferList: [notes],
-      // The application's loaders and preloaded modules have no business there.
-      execArgv: networkFlags(process.execArgv),
-      env: { ...process.env, NODE_OPTIONS: networkFlags(process.env.NODE_OPTIONS?.split(" ")).join(" ") },
-    });
+    const order: unknown = getDefaultResultOrder();
+    const dnsOrder = typeof order === "string" ? order : "verbatim"; // Bun 1.3 returns a function.
+    const settings = { endpoints, notes, isDebugged, dnsOrder, clockOrigin: clockOrigin() };
+    this.#worker = startThread(program, settings, [notes]);
+    this.#worker.on("exit", (code) => this.hasEnded || this.#fail(new Error(`it exited with code ${code}`)));
     this.#worker.on("message", (reply: Reply) => this.#receive(reply)).on("error", (error) => this.#fail(error));
     this.started = new Promise((resolve) => this.#worker.once("message", resolve).once("exit", () => resolve()));
   }
@@ -43,6 +45,11 @@ export class LeaseThread {
 
   get hasEnded(): boolean {
     return this.#state === "ended";
+  }
+
+  /** Returns the reason why a thread that has kept leases no longer does. A restart would not help one that could not start. */
+  problem(): string | undefined {
+    return this.#failure ?? (this.#pings.isStalled() ? "the lease thread is stuck" : undefined);
   }
 
   /** Registers a run of a worker, and returns its id. */
@@ -109,6 +116,7 @@ export class LeaseThread {
   #receive(reply: Reply): void {
     if (reply.type === "ping") {
       this.#state = this.hasEnded ? "ended" : "ready";
+      this.#pings.expectWithin(maxSilenceMs);
       this.#post({ type: "pong" });
     } else {
       this.#calls.get(reply.id)?.(reply.type === "response" ? reply : unpackError(reply.error));
@@ -116,6 +124,9 @@ export class LeaseThread {
   }
 
   #fail(error: Error): void {
+    if (this.#state === "ready") {
+      this.#failure = `the lease thread has failed: ${errorText(error)}`;
+    }
     this.#state = "ended";
     this.#runs.forEach((logger) => logger.warn(`${unguardedWarning}, because its lease thread has failed`, { error }));
     this.#calls.forEach((end) => end(ConnectError.from(error, Code.Unavailable)));

@@ -82,7 +82,7 @@ groups:
       # The mean of the last 15 minutes is compared with that of six hours, which end an hour ago.
       - alert: CarillonTaskSlower
         expr: |
-            sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_sum[15m]))
+          sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_sum[15m]))
             / sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_count[15m]))
           > 0.1 + 3 *
             sum by (job, tenant, queue, task) (rate(carillon_task_run_seconds_sum[6h] offset 1h))

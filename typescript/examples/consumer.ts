@@ -4,7 +4,7 @@ import { EventType } from "@carillon-scheduler/client/v1";
 
 const carillon = connectFromEnv();
 const stop = new AbortController();
-process.once("SIGINT", () => stop.abort());
+process.on("SIGINT", () => stop.abort());
 
 const config = { name: "dead-letters", filter: { types: [EventType.DEAD, EventType.POISONED] }, start: { oldest: true } };
 await new Consumer(carillon, config, (events) => {

@@ -1,4 +1,5 @@
 // The handlers of sentry.test.ts, in a module that sets up Sentry itself unless that has been done.
+import { setTimeout as sleep } from "node:timers/promises";
 import { Kind, NonRetryable, route, Snooze, type Execution } from "@carillon-scheduler/client";
 import * as Sentry from "@sentry/node";
 
@@ -8,16 +9,16 @@ if (!Sentry.getClient()) {
 
 const shared = new Error("shared");
 
-const handlers: Record<string, (e: Execution) => unknown> = {
+const handlers: Record<string, (e: Execution, signal: AbortSignal) => unknown> = {
   fail: (e) => Promise.reject(new RangeError(`attempt ${e.attempt}`)),
   fatal: () => Promise.reject(new NonRetryable("fatal")),
   recover: (e) => e.attempt > 1 || Promise.reject(new Error("retried")),
   snooze: () => Promise.reject(new Snooze(3_600_000)),
   suspend: (e) => e.wait("never"),
   shared: () => Promise.reject(shared),
-  tag(e) {
+  tag(e, signal) {
     Sentry.setTag("customer", "ada");
-    return handlers.fail!(e);
+    return handlers.fail!(e, signal);
   },
   reported() {
     const error = new Error("reported");
@@ -25,7 +26,9 @@ const handlers: Record<string, (e: Execution) => unknown> = {
     throw error;
   },
   uncaught: () => new Promise(() => setImmediate(() => void JSON.parse("{"))),
+  obey: (_, signal) => sleep(3_600_000, undefined, { signal }),
   hang: () => new Promise(() => {}),
 };
 
-export default route(...Object.entries(handlers).map(([name, run]) => new Kind<unknown, unknown>(name).handle((_, e) => run(e))));
+const routes = Object.entries(handlers).map(([name, run]) => new Kind<unknown, unknown>(name).handle((_, e, signal) => run(e, signal)));
+export default route(...routes);

@@ -79,6 +79,23 @@ test("a burst of equal dead letters, larger than Sentry's buffer, loses no event
   assert.equal(new Set((await stop(150)).map(({ tags }) => tags["carillon.execution_id"])).size, 150);
 });
 
+test("of attempts that the server has timed out, only a last one is reported, and a cancelled one is not", async (t) => {
+  const { q, stop } = await start(t, { leaseMs: 1000 });
+  const cancelled = await q.add("obey");
+  await q.reaches(cancelled, "LEASED");
+  await server.client.executions.cancelExecution({ id: cancelled });
+  await q.reaches(cancelled, "CANCELLED");
+  const attemptTimeout = durationFromMs(1000);
+  const retried = await q.add("obey", { attemptTimeout, retry: { maxAttempts: 2, firstDelay: durationFromMs(60_000) } });
+  const last = await q.add("obey", { attemptTimeout });
+  for (const id of [retried, last]) {
+    await eventually(async () => (await q.get(id)).attempts.length > 0, () => `${id} has started`);
+  }
+  await q.advance(2000);
+  await q.reaches(last, "DEAD");
+  assert.deepEqual((await stop(1)).map(({ tags }) => tags["carillon.execution_id"]), [last]);
+});
+
 for (const mode of [undefined, "process"] as const) {
   test(`a last attempt that ignores its timeout is reported, in ${mode ? "a process" : "the worker"}`, async (t) => {
     const { q, stop } = await start(t, { mode, stuckAfterMs: 1, graceMs: 0 });

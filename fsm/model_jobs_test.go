@@ -20,6 +20,11 @@ type modelSettings struct {
 	startDeadline              int64
 	runTimeout, cleanupTimeout int64
 	steps                      []*storagev1.Step
+	atMostOnce                 bool
+}
+
+func (s modelSettings) usesAtMostOnce() bool {
+	return s.atMostOnce || slices.ContainsFunc(s.steps, (*storagev1.Step).GetAtMostOnce)
 }
 
 func (m *modelTest) drawSettings() modelSettings {
@@ -30,6 +35,7 @@ func (m *modelTest) drawSettings() modelSettings {
 	if m.oneIn(3) {
 		s.maxAttempts, s.followsQueue = 5, m.level < QueueRetryLevel || !m.oneIn(3)
 	}
+	s.atMostOnce = m.level >= AtMostOnceLevel && m.oneIn(8)
 	if m.hasChildren {
 		s.cleanupTimeout = choose[int64](m, 0, 20_000, 300_000)
 	}
@@ -46,7 +52,7 @@ func (s modelSettings) template() *storagev1.Template {
 	}
 	return &storagev1.Template{
 		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout, StartDeadlineMs: s.startDeadline, Steps: s.steps,
-		RunTimeoutMs: s.runTimeout, CleanupTimeoutMs: s.cleanupTimeout,
+		RunTimeoutMs: s.runTimeout, CleanupTimeoutMs: s.cleanupTimeout, AtMostOnce: s.atMostOnce,
 		Retry: &storagev1.RetryPolicy{
 			MaxAttempts: s.maxAttempts, MaxLost: s.maxLost, MaxElapsedMs: s.maxElapsed, FirstDelayMs: modelBackoffMS, FactorThousandths: 2000,
 			Pinned: pinned,

@@ -73,6 +73,9 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		if e.followsQueue {
 			l.maxAttempts = max(cmp.Or(m.queueAttempts, e.maxAttempts), e.attempt-e.base)
 		}
+		if e.atMostOnce {
+			l.maxAttempts = 1
+		}
 		expectEqual(m, "maximum attempts", RetryOf(got).MaxAttempts, l.maxAttempts)
 		e.state, e.lease, e.hasStarted, e.firstStart = "leased", l, true, cmp.Or(e.firstStart, m.now)
 		expectEqual(m, "lease", m.viewOfRow(got), e.view())
@@ -148,8 +151,12 @@ func (m *modelTest) retry(e *modelExecution, delay int64) {
 	switch {
 	case e.cancel:
 		e.state = "cancelled"
+	case e.cleanup != nil && e.atMostOnce:
+		e.state = "cancelled"
 	case e.cleanup != nil:
 		m.retryCleanup(e, delay)
+	case e.atMostOnce:
+		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
 	case e.maxLost > 0 && e.lost >= e.maxLost:
 		e.die(storagev1.DeadReason_DEAD_REASON_POISONED)
 	case e.attempt-e.base >= e.lease.maxAttempts, e.maxElapsed > 0 && m.now+delay > e.firstStart+e.maxElapsed:
@@ -164,7 +171,8 @@ func (m *modelTest) retry(e *modelExecution, delay int64) {
 func (m *modelTest) drawReport(l *modelLease) *storagev1.Completion {
 	c := &storagev1.Completion{
 		ExecutionId: l.execution.id.String(), Fencing: l.fencing,
-		Outcome: outcomes[choose(m, "succeeded", "failed", "failed", "failed", "final", "snoozed", "released")],
+		Outcome:   outcomes[choose(m, "succeeded", "failed", "failed", "failed", "final", "snoozed", "released")],
+		Unstarted: l.fencing%4 < 2,
 	}
 	switch c.Outcome {
 	case storagev1.Outcome_OUTCOME_SNOOZED:
@@ -180,7 +188,7 @@ func (m *modelTest) drawReport(l *modelLease) *storagev1.Completion {
 
 // upgradeDelay returns a positive delay if a report makes e wait for a newer worker.
 func (m *modelTest) upgradeDelay(e *modelExecution, c *storagev1.Completion) int64 {
-	if c.WaitForUpgradeMs == 0 || m.level < bound.UpgradeWaitLevel {
+	if c.WaitForUpgradeMs == 0 || m.level < bound.UpgradeWaitLevel || e.atMostOnce && !c.Unstarted {
 		if c.Outcome != storagev1.Outcome_OUTCOME_RELEASED {
 			e.outdatedSince = 0
 		}
@@ -212,6 +220,8 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 		e.state = "cancelled"
 	case c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED:
 		e.state, e.result = "succeeded", string(c.Result)
+	case e.atMostOnce && (c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED || c.Outcome == storagev1.Outcome_OUTCOME_RELEASED && !c.Unstarted):
+		m.retry(e, 0)
 	case c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL:
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)
 	case c.Outcome == storagev1.Outcome_OUTCOME_RELEASED, delay > 0:

@@ -47,9 +47,7 @@ func (m *modelTest) restore() {
 		m.restart()
 		more = m.must(releaseCommand(mode, untilMS, limit)).More
 	}
-	if mode != asRun {
-		expectEqual(m, "skipped occurrences", m.m.Meta().Released.Occurrences, m.releaseJobs(untilMS))
-	}
+	expectEqual(m, "skipped occurrences", m.m.Meta().Released.Occurrences, m.releaseJobs(mode, untilMS))
 	for _, e := range m.executionsIn("ready", "leased", "retrying", "blocked", "running") {
 		if e.state != "retrying" || e.readyAt <= untilMS {
 			e.release(mode)
@@ -74,8 +72,11 @@ func (m *modelTest) expectQuarantine(releasing bool) {
 }
 
 // releaseJobs fires the one-shot jobs that were due by a time, and skips and counts the occurrences of the others.
-func (m *modelTest) releaseJobs(untilMS int64) (skipped uint64) {
+func (m *modelTest) releaseJobs(mode storagev1.ReleaseMode, untilMS int64) (skipped uint64) {
 	for _, j := range m.existingJobs() {
+		if mode == asRun && !j.usesAtMostOnce() {
+			continue
+		}
 		if !j.oneShot {
 			skipped += j.skipUpTo(untilMS)
 		} else if j.waiting && j.at <= untilMS {
@@ -87,6 +88,9 @@ func (m *modelTest) releaseJobs(untilMS int64) (skipped uint64) {
 
 // release applies a mode of release to an unfinished execution.
 func (e *modelExecution) release(mode storagev1.ReleaseMode) {
+	if mode == asRun && e.usesAtMostOnce() {
+		mode = asDeadLetters
+	}
 	switch {
 	case e.state == "running" && mode == asRun: // even a cancelled run continues, to finish its cleanup
 	case e.cancel:

@@ -152,6 +152,7 @@ func (s *modelStep) configure(e *modelExecution, item int) {
 		e.maxAttempts, e.maxLost, e.maxElapsed, e.followsQueue = s.Retry.MaxAttempts, 0, 0, false
 	}
 	e.cleansUp = s.When == whenCleanup
+	e.atMostOnce = e.atMostOnce || s.AtMostOnce
 }
 
 // resumeRun applies a requeue. Failed items are retried, the descendants of failed steps start over, and other successes stay.

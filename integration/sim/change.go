@@ -68,6 +68,9 @@ func (w *crew) updateOthers(j job) func(*node) *storagev1.Command {
 	if u.Template.AttemptTimeoutMs != 0 {
 		u.Fields = append(u.Fields, "attempt_timeout")
 	}
+	if u.Template.AtMostOnce {
+		u.Fields = append(u.Fields, "at_most_once")
+	}
 	if len(u.Fields) == 0 {
 		u.Fields = []string{"priority"}
 	}

@@ -21,6 +21,8 @@ var tenants = [...]string{"t", "u", "v"}
 // crew simulates the cluster's clients: producers, operators and workers. Each retries a request under the same identity
 // until it has a response.
 type crew struct {
+	// onlyStarts has the lease under which each attempt of an at-most-once execution was started.
+	onlyStarts map[attemptRef]uint64
 	// homes holds the store that the last response to each worker's claim named.
 	homes  map[string]string
 	c      *cluster

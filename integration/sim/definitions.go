@@ -36,6 +36,7 @@ func (w *crew) template() *storagev1.Template {
 		t.Retry.MaxElapsedMs = oneOf[int64](c, 0, 0, 2000)
 		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0 && c.atLevel(fsm.StrictElapsedLevel)
 	}
+	t.AtMostOnce = t.Priority == 4 && c.atLevel(fsm.AtMostOnceLevel)
 	if t.Priority%3 == 0 {
 		t.Retry.MaxAttempts = defaultAttempts
 	}
@@ -58,6 +59,9 @@ func (in *entry) checkMaxAttempts(e *storagev1.Execution) {
 	want := e.Template.Retry.GetMaxAttempts()
 	if queue := in.s.queues[e.Template.Queue].GetRetry(); queue != nil && want == defaultAttempts {
 		want = max(queue.MaxAttempts, e.Attempt-e.BudgetBase)
+	}
+	if e.Template.AtMostOnce {
+		want = 1
 	}
 	if got := fsm.RetryOf(e).GetMaxAttempts(); got != want {
 		in.c.fail("T1: shard %d: %s may have %d attempts, want %d", in.shard, fsm.ExecutionID(e), got, want)

@@ -16,6 +16,7 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e),
 		}
 		in.checkMaxAttempts(e)
+		in.checkOnlyLease(e)
 		in.c.claims.grant(e.ClaimId, leaseOf(e))
 	}
 }

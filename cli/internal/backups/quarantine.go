@@ -111,7 +111,7 @@ var releaseEffects = map[carillonv1.ReleaseMode]string{
 		"skips the due occurrences of recurring jobs, and stops backfills and requeues.",
 	carillonv1.ReleaseMode_RELEASE_MODE_SKIP: "A release skips all of this work, and stops backfills and requeues.",
 	carillonv1.ReleaseMode_RELEASE_MODE_RUN: "A release runs this work, even if the old cluster has already run it. " +
-		"Catch-up policies and start deadlines apply.",
+		"Catch-up policies and start deadlines apply. At-most-once jobs become dead letters or are skipped instead.",
 }
 
 // runRelease begins a release and waits until it has finished.
@@ -181,7 +181,11 @@ func quarantineRows(status *carillonv1.GetQuarantineResponse) [][]string {
 	executions := "dead letters"
 	switch q.GetMode() {
 	case carillonv1.ReleaseMode_RELEASE_MODE_RUN:
-		return append(rows, []string{"leases returned", fmt.Sprint(q.GetExecutions())})
+		rows = append(rows, []string{"leases returned, and at-most-once dead letters", fmt.Sprint(q.GetExecutions())})
+		if n := q.GetOccurrences(); n > 0 {
+			rows = append(rows, []string{"at-most-once occurrences skipped", fmt.Sprint(n)})
+		}
+		return rows
 	case carillonv1.ReleaseMode_RELEASE_MODE_SKIP:
 		executions = "executions skipped"
 	default:

@@ -157,7 +157,8 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 	}
 	rows = append(rows, cell.PresentRows([][]string{
 		{"blocks", statename.BlockedJobs(e.GetBlockedCount(), e.GetBlockedJobIds())},
-		{"attempt", attemptOf(e, " of ")}, {"sequence key", e.GetSequenceKey()}, {"blocked by", e.GetBlockedBy()},
+		{"attempt", attemptOf(e, " of ")}, {"at most once", yesIf(e.GetAtMostOnce())},
+		{"sequence key", e.GetSequenceKey()}, {"blocked by", e.GetBlockedBy()},
 		{"run", e.GetRunId()}, {"step", e.GetStep()}, {"item", itemText(e)}, {"item value", e.GetItemValue()},
 		{"parent", e.GetParentId()}, {"child name", e.GetChildName()}, {"suspended at", e.GetSuspension().GetName()},
 		{"why", deadReason(e)}, {"next", cell.Time(e.GetNextTime())}, {"started", cell.Time(e.GetStartTime())}, {"late", cell.Duration(e.GetLateness())},
@@ -185,6 +186,13 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 }
 
 // deadReason returns the reason why e is a dead letter, or "" if it is not one.
+func yesIf(isSet bool) string {
+	if isSet {
+		return "yes"
+	}
+	return ""
+}
+
 func deadReason(e *carillonv1.Execution) string {
 	if e.GetDeadReason() == carillonv1.DeadReason_DEAD_REASON_UNSPECIFIED {
 		return ""

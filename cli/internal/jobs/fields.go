@@ -62,6 +62,8 @@ var jobFields = slices.Concat([]flags.Flag{
 		In(failure).Sets("run_timeout"),
 	flags.String("cleanup-timeout", "Let a cancelled handler with durable steps clean up for at most this `DURATION` (default: no cleanup)").
 		In(failure).Sets("cleanup_timeout"),
+	flags.Bool("at-most-once", "Never start an execution again, even after a worker's crash or shutdown; it becomes a dead letter instead").
+		In(failure).Sets("at_most_once"),
 }, retry.Flags(failure))
 
 // jobRows returns the table that shows a job. It has no rows for the fields that are unset.
@@ -103,7 +105,8 @@ func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 		{"content type", j.GetContentType()},
 		{"labels", cell.Pairs(j.GetLabels())},
 		{"headers", cell.Pairs(j.GetHeaders())},
-		{"retry", retry.Text(j.GetRetry())},
+		{"at most once", shownIf(j.GetAtMostOnce(), "yes")},
+		{"retry", shownIf(!j.GetAtMostOnce(), retry.Text(j.GetRetry()))},
 		{"lease", cell.Duration(j.GetLease())},
 		{"attempt timeout", cell.Duration(j.GetAttemptTimeout())},
 		{"run timeout", cell.Duration(j.GetRunTimeout())},

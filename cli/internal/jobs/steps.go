@@ -45,6 +45,7 @@ func stepRows(steps []*carillonv1.Step) (rows [][]string) {
 			{"payload", cell.Data(s.GetPayload())},
 			{"content type", s.GetContentType()},
 			{"headers", cell.Pairs(s.GetHeaders())},
+			{"starts", shownIf(s.GetAtMostOnce(), "at most once")},
 			{"retry", retry.Text(s.GetRetry())},
 			{"lease", cell.Duration(s.GetLease())},
 			{"attempt timeout", cell.Duration(s.GetAttemptTimeout())},

@@ -131,6 +131,9 @@ const KeptStartDeadlineLevel = 4
 // CleanupTimeoutLevel is the level from which a job can let its handler clean up after a cancellation.
 const CleanupTimeoutLevel = 5
 
+// AtMostOnceLevel is the level from which a job or a step can be declared to start at most once.
+const AtMostOnceLevel = 5
+
 // RelativesLevel is the level from which a requeued child reports to its parent again, the children of a failed step are cancelled when it
 // cannot continue, a child can have a key scope, and a debounce passes on signals.
 const RelativesLevel = 5

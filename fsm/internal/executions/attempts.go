@@ -171,6 +171,8 @@ func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 		tr.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	case e.Cleanup != nil:
 		tr.retryCleanup(e, at, delay)
+	case e.Template.GetAtMostOnce():
+		tr.Starter.giveUp(e, at, spec.AtMostOnceError(filters.ErrorLeaseLost))
 	case spec.IsPoisoned(e):
 		tr.Starter.giveUp(e, at, spec.PoisonedError(e))
 	case spec.AttemptsSpent(e):

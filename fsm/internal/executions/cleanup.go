@@ -112,7 +112,7 @@ func (tr *Tracker) retryCleanup(e *storagev1.Execution, at *storagev1.Attempt, d
 	// use durable steps at all, so it gets no more than the policy's attempts.
 	isSpent := spec.AttemptsSpent(e) && tr.Executions.Journals.Open(e).Entries <= 1
 	e.Cleanup.Finished = at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL
-	if e.Cleanup.Finished || isSpent || spec.IsPoisoned(e) {
+	if e.Cleanup.Finished || isSpent || spec.IsPoisoned(e) || e.Template.GetAtMostOnce() {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 		tr.Executions.PutEnded(e, at.State)
 		return

@@ -61,8 +61,10 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 	outcome, message := c.Outcome, bound.Clip(c.Error)
 	upgradeDelayMS := tr.trackUpgradeWait(e, c)
 	var suspension *storagev1.Suspension
-	awaits := tr.awaitsOf(c)
+	awaits, restart := tr.awaitsOf(c), forbiddenRestart(e, c)
 	switch {
+	case restart != "":
+		outcome, message = storagev1.Outcome_OUTCOME_FAILED, spec.AtMostOnceError(restart)
 	case e.Cleanup != nil && outcome == storagev1.Outcome_OUTCOME_SUCCEEDED && refuseResult(c) == nil:
 		outcome = storagev1.Outcome_OUTCOME_CANCELLED
 	case refuseResult(c) != nil:

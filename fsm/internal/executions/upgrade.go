@@ -21,7 +21,7 @@ func (tr *Tracker) trackUpgradeWait(e *storagev1.Execution, c *storagev1.Complet
 		return 0
 	}
 	isFailure := c.Outcome == storagev1.Outcome_OUTCOME_FAILED || c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL
-	if !isFailure || c.WaitForUpgradeMs <= 0 {
+	if !isFailure || c.WaitForUpgradeMs <= 0 || !mayRedeliver(e, c) {
 		e.UpgradeWaitStartedMs = 0
 		return 0
 	}

@@ -25,10 +25,10 @@ func (cr *Creator) createInSequence(c *storagev1.CreateJob, refused refusedSeque
 	return item
 }
 
-// dependencyRefusal refuses a new job because of its sequence, its steps or its cleanup timeout. The caller has found no receipt for it.
+// dependencyRefusal refuses a new job because of its sequence, its steps or an option's level. The caller has found no receipt for it.
 func (cr *Creator) dependencyRefusal(c *storagev1.CreateJob) *result.Refusal {
 	switch t := c.Template; {
-	case t.Sequence == nil && len(t.Steps) == 0 && t.CleanupTimeoutMs == 0:
+	case t.Sequence == nil && len(t.Steps) == 0 && t.CleanupTimeoutMs == 0 && !t.AtMostOnce:
 		return nil
 	case cr.Tx.Meta.Level < bound.WorkflowLevel:
 		return result.Refuse(result.FailedPrecondition, "sequences and workflows need state machine level %d", bound.WorkflowLevel)

@@ -35,7 +35,7 @@ var (
 	// endOrder is the order in which a release ends work. Backfills and queued occurrences
 	// go first, so that the end of an execution never creates another one.
 	endOrder = []byte{keys.KindTask, keys.KindJob, keys.KindTimer, keys.KindLeased, keys.KindRetrying, keys.KindHeld, keys.KindReady}
-	// runOrder is enough for a release that runs the work.
+	// runOrder is enough for a release that runs the work, unless there can be at-most-once jobs.
 	runOrder = []byte{keys.KindLeased}
 )
 
@@ -109,10 +109,10 @@ type releaseStep struct {
 	counts []*storagev1.CronCount
 }
 
-func (r *releaseStep) runsWork() bool { return r.q.Mode == storagev1.ReleaseMode_RELEASE_MODE_RUN }
+func runsWork(q *storagev1.Quarantine) bool { return q.Mode == storagev1.ReleaseMode_RELEASE_MODE_RUN }
 
 func (r *releaseStep) order() []byte {
-	if r.runsWork() {
+	if runsWork(r.q) && r.Tx.Meta.Level < bound.AtMostOnceLevel {
 		return runOrder
 	}
 	return endOrder
@@ -165,10 +165,12 @@ func nextToRelease(r rows.Reader, q *storagev1.Quarantine, level uint32, limit i
 		switch {
 		case len(rowKeys) == limit || *skips == 0:
 			next = bytes.Clone(key)
-		case mayHaveRun(r, key, value, q.UntilMs, level):
-			rowKeys = append(rowKeys, bytes.Clone(key))
-		default:
+		case !mayHaveRun(r, key, value, q.UntilMs, level):
 			*skips = max(0, *skips-skipCost(key, value))
+		case runsWork(q) && key[0] != keys.KindLeased && !isAtMostOnce(r, key, value):
+			*skips = max(0, *skips-skipCost(key, value)-checkCost(key))
+		default:
+			rowKeys = append(rowKeys, bytes.Clone(key))
 		}
 		return next == nil
 	})
@@ -222,7 +224,7 @@ func (r *releaseStep) visit(key []byte) bool {
 
 // releaseParents ends the executions that the end of a child would resume, because the old cluster may have continued them too.
 func (r *releaseStep) releaseParents() {
-	if r.runsWork() {
+	if runsWork(r.q) {
 		return
 	}
 	for _, id := range r.Executions.Journals.TakeResumes() {
@@ -274,7 +276,8 @@ func (r *releaseStep) releaseExecution(key []byte, e *storagev1.Execution) {
 // releaseLease ends a lease of the old cluster, whose worker cannot report here.
 func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 	outcome, event := storagev1.Outcome_OUTCOME_LOST, storagev1.EventType_EVENT_TYPE_LOST
-	if r.runsWork() {
+	runsAgain := runsWork(r.q) && !e.Template.GetAtMostOnce()
+	if runsAgain {
 		outcome, event = storagev1.Outcome_OUTCOME_RELEASED, storagev1.EventType_EVENT_TYPE_RELEASED
 	}
 	r.Events.Emit(event, e)
@@ -284,7 +287,7 @@ func (r *releaseStep) releaseLease(e *storagev1.Execution) {
 	case cancelled:
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 		r.Executions.PutEnded(e, at.State)
-	case r.runsWork():
+	case runsAgain:
 		r.q.Executions++
 		e.Attempt--
 		if e.Attempt == e.BudgetBase {

@@ -61,6 +61,7 @@ var templateFields = []templateField{
 	fieldOf("steps", bound.WorkflowLevel, sameSteps, func(t *storagev1.Template) *[]*storagev1.Step { return &t.Steps }),
 	scalarField("run_timeout", bound.CleanupLevel, func(t *storagev1.Template) *int64 { return &t.RunTimeoutMs }),
 	scalarField("cleanup_timeout", bound.CleanupTimeoutLevel, func(t *storagev1.Template) *int64 { return &t.CleanupTimeoutMs }),
+	scalarField("at_most_once", bound.AtMostOnceLevel, func(t *storagev1.Template) *bool { return &t.AtMostOnce }),
 }
 
 func validTemplate(t *storagev1.Template) *result.Refusal {

@@ -76,6 +76,9 @@ func MergeRetry(job, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
 
 // RetryOf returns the policy that applies to e.
 func RetryOf(e *storagev1.Execution) *storagev1.RetryPolicy {
+	if e.Template.GetAtMostOnce() {
+		return singleAttempt
+	}
 	return cmp.Or(e.Retry, e.Template.GetRetry())
 }
 

@@ -109,6 +109,12 @@ func IsPoisoned(e *storagev1.Execution) bool {
 	return most > 0 && ConsecutiveLostLeases(e) >= most
 }
 
+// IsLastChance reports whether e would become a dead letter if its current lease expired.
+func IsLastChance(e *storagev1.Execution) bool {
+	most := RetryOf(e).GetMaxLost()
+	return AttemptsSpent(e) || most > 0 && ConsecutiveLostLeases(e)+1 >= most || TooLateToRetry(e, e.DeadlineMs)
+}
+
 // maxLastChanceMS bounds LastChanceDelay.
 const maxLastChanceMS = 60_000
 

@@ -119,8 +119,11 @@ func IsCleanup(s *storagev1.Step) bool {
 	return s.GetWhen() == storagev1.StepCondition_STEP_CONDITION_CLEANUP
 }
 
-// ValidRunAtLevel refuses a template, which may be nil, whose run timeout, cleanup steps or cleanup timeout need a later level.
+// ValidRunAtLevel refuses a template, which may be nil, whose run timeout, cleanup steps, cleanup timeout or at_most_once need a later level.
 func ValidRunAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
+	if level < bound.AtMostOnceLevel && UsesAtMostOnce(t) {
+		return result.Refuse(result.FailedPrecondition, "at_most_once needs state machine level %d", bound.AtMostOnceLevel)
+	}
 	if level < bound.CleanupTimeoutLevel && t.GetCleanupTimeoutMs() != 0 {
 		return result.Refuse(result.FailedPrecondition, "a cleanup timeout needs state machine level %d", bound.CleanupTimeoutLevel)
 	}
@@ -164,7 +167,8 @@ func StepTemplate(run *storagev1.Template, s *storagev1.Step) *storagev1.Templat
 		Queue: cmp.Or(s.Queue, run.Queue), Priority: stepPriority(run, s), FairnessKey: run.FairnessKey, ContentType: s.ContentType,
 		Retry: cmp.Or(s.Retry, run.Retry), LeaseMs: cmp.Or(s.LeaseMs, run.LeaseMs), RetentionMs: run.RetentionMs,
 		AttemptTimeoutMs: cmp.Or(s.AttemptTimeoutMs, run.AttemptTimeoutMs), CleanupTimeoutMs: run.CleanupTimeoutMs,
-		Headers: append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
+		AtMostOnce: run.AtMostOnce || s.AtMostOnce,
+		Headers:    append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
 	}
 	for _, header := range s.Headers {
 		SetHeader(t, header.GetKey(), header.GetValue())

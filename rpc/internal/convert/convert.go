@@ -134,7 +134,7 @@ func Execution(e *storagev1.Execution, id string, withResult bool) *carillonv1.E
 		NominalTime: Time(e.NominalMs), State: carillonv1.ExecutionState(e.State), Attempt: e.Attempt,
 		AttemptsTotal: e.AttemptsTotal, StartTime: OptionalTime(e.FirstStartedMs), FinishTime: OptionalTime(e.FinishedMs),
 		Error: e.Error, Priority: e.Template.GetPriority(), CancelRequested: e.CancelRequested, JobVersion: e.JobVersion,
-		Incarnation: e.Incarnation, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), Progress: e.Progress,
+		Incarnation: e.Incarnation, MaxAttempts: fsm.RetryOf(e).GetMaxAttempts(), Progress: e.Progress, AtMostOnce: e.Template.GetAtMostOnce(),
 		Discriminator: e.Discriminator, DeadReason: carillonv1.DeadReason(fsm.DeadReason(e)), HasLogs: e.HasLogs,
 		ReplacedBy: e.ReplacedBy, SequenceKey: e.Template.GetSequence().GetKey(), BlockedBy: e.BlockedBy,
 		HasJournal: e.HasJournal, ParentId: e.Parent.GetExecutionId(), ChildName: e.Parent.GetName(),

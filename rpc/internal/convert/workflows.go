@@ -14,7 +14,7 @@ func Steps(steps []*storagev1.Step) (out []*carillonv1.Step) {
 		step := &carillonv1.Step{
 			Name: s.Name, After: s.After, When: carillonv1.StepCondition(s.When), PayloadFrom: s.PayloadFrom, ForEach: s.ForEach,
 			Parallelism: s.Parallelism, Queue: s.Queue, ContentType: s.ContentType, Headers: Map(s.Headers), Retry: OwnRetry(s.Retry),
-			Lease: OptionalDuration(s.LeaseMs), AttemptTimeout: OptionalDuration(s.AttemptTimeoutMs),
+			Lease: OptionalDuration(s.LeaseMs), AttemptTimeout: OptionalDuration(s.AttemptTimeoutMs), AtMostOnce: s.AtMostOnce,
 		}
 		if s.HasPriority {
 			step.Priority = new(s.Priority)

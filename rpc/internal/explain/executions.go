@@ -87,6 +87,8 @@ func running(e *storagev1.Execution) finding {
 	f := note(v1.Reason_REASON_RUNNING, "%s is running on worker %s, since %s.", runName(e), e.Worker, timeText(e.LeasedMs))
 	if e.CancelRequested {
 		f.Message += " The worker has been asked to stop it."
+	} else if e.Template.GetAtMostOnce() {
+		f.Message += " It starts at most once, so this is its only attempt."
 	}
 	return f
 }
@@ -222,12 +224,26 @@ func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) findi
 	return f.fix(remedy, command(words, fsm.ExecutionID(e)))
 }
 
+func endOfOnlyAttempt(e *storagev1.Execution) string {
+	switch e.Attempts[len(e.Attempts)-1].Outcome {
+	case storagev1.Outcome_OUTCOME_LOST:
+		return "lost its lease"
+	case storagev1.Outcome_OUTCOME_TIMED_OUT:
+		return "timed out"
+	default:
+		return "did not succeed"
+	}
+}
+
 func deadCause(e *storagev1.Execution) string {
 	switch fsm.DeadReason(e) {
 	case storagev1.DeadReason_DEAD_REASON_POISONED:
 		return "several workers in a row stopped responding while they ran it"
 	case storagev1.DeadReason_DEAD_REASON_RESTORED:
 		return skips["skipped_restored"].cause
+	}
+	if e.Template.GetAtMostOnce() && len(e.Attempts) > 0 {
+		return "it starts at most once, and its attempt " + endOfOnlyAttempt(e) + ", so check what it has done before you requeue it"
 	}
 	cause := "it failed after " + failedAttempts(e)
 	if fsm.RetryOf(e).GetMaxElapsedMs() > 0 && strings.HasPrefix(e.Error, "no retry within retry.max_elapsed") {

@@ -45,6 +45,8 @@ type Shard struct {
 	awaited map[uint64]bool
 	// loadingLeases holds the leases that end while the takeover is reading leases. It is nil afterwards.
 	loadingLeases map[uint64]struct{}
+	// inheritedTo is the highest fencing number among the leases of earlier leaders.
+	inheritedTo uint64
 	// releases lists the leases that are waiting to be released, and releasing those in flight.
 	releases, releasing []*storagev1.Completion
 }
@@ -91,6 +93,7 @@ func (sh *Shard) Load(stored []*storagev1.Execution) (rest []*storagev1.Executio
 	const chunk = 1024
 	n := min(len(stored), chunk)
 	for _, e := range stored[:n] {
+		sh.inheritedTo = max(sh.inheritedTo, e.Fencing)
 		if _, ended := sh.loadingLeases[e.Fencing]; !ended {
 			sh.Add(e)
 		}
@@ -99,6 +102,11 @@ func (sh *Shard) Load(stored []*storagev1.Execution) (rest []*storagev1.Executio
 		sh.loadingLeases = nil
 	}
 	return stored[n:]
+}
+
+// hasGranted reports whether a lease is known to be from this term. A placeholder for a split's child has no claims.
+func (sh *Shard) hasGranted(e *storagev1.Execution) bool {
+	return sh.claims != nil && sh.loadingLeases == nil && e.Fencing > sh.inheritedTo
 }
 
 // Len returns the number of active leases.

@@ -9,11 +9,12 @@ import (
 )
 
 // Release queues leases for release if their shards are still led here and their claims are not shared. A retry of the
-// claim no longer finds them.
+// claim no longer finds them. An at-most-once lease must also be from this term, because an earlier leader may have shared it.
 func (ix *Index) Release(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		if sh := ix.shardOf(e); sh != nil {
-			if _, shared := sh.shared[e.ClaimId]; shared {
+			_, shared := sh.shared[e.ClaimId]
+			if shared || e.Template.GetAtMostOnce() && !sh.hasGranted(e) {
 				continue
 			}
 		}
@@ -34,7 +35,7 @@ func (ix *Index) ReleaseUnseen(e *storagev1.Execution) {
 	})
 	sh.releases = append(sh.releases, &storagev1.Completion{
 		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker,
-		Outcome: storagev1.Outcome_OUTCOME_RELEASED,
+		Outcome: storagev1.Outcome_OUTCOME_RELEASED, Unstarted: e.Template.GetAtMostOnce(),
 	})
 }
 

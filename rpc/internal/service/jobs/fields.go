@@ -36,6 +36,7 @@ func storeJobFields(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1
 			AttemptTimeoutMs: v.Duration("job.attempt_timeout", spec.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
 			RunTimeoutMs:     v.Duration("job.run_timeout", spec.RunTimeout, 0, limits.MinRunTimeout, limits.MaxRunTimeout),
 			CleanupTimeoutMs: v.Duration("job.cleanup_timeout", spec.CleanupTimeout, 0, limits.MinCleanupTimeout, limits.MaxCleanupTimeout),
+			AtMostOnce:       spec.AtMostOnce,
 			RetentionMs:      v.Duration("job.retention", spec.Retention, 0, limits.MinJobRetention, limits.MaxRetention),
 		},
 		CatchUp:         parseCatchUp(v, spec.CatchUp, spec.Schedule),
@@ -64,7 +65,7 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 		AttemptTimeout: convert.OptionalDuration(t.GetAttemptTimeoutMs()), StrictOverlap: j.StrictOverlap,
 		UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey, Steps: convert.Steps(t.GetSteps()), RunTimeout: convert.OptionalDuration(t.GetRunTimeoutMs()),
 		SequenceKey: j.Sequence.GetKey(), SequenceOnFailure: convert.SequenceOnFailure(j.Sequence),
-		CleanupTimeout: convert.OptionalDuration(t.GetCleanupTimeoutMs()),
+		CleanupTimeout: convert.OptionalDuration(t.GetCleanupTimeoutMs()), AtMostOnce: t.GetAtMostOnce(),
 	}
 	switch {
 	case t != nil:
@@ -185,6 +186,8 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 // requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
 func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
 	switch { // the highest level first
+	case fsm.UsesAtMostOnce(c.Template):
+		return s.Level.RequireLevel(ctx, fsm.AtMostOnceLevel, "at_most_once")
 	case c.Template.GetCleanupTimeoutMs() != 0:
 		return s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "cleanup_timeout")
 	case c.Template.GetRunTimeoutMs() != 0:
@@ -217,6 +220,9 @@ func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob
 
 // requireLevelForUpdate fails unless the cluster has the features that an update uses, if any.
 func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
+	if slices.Contains(u.Fields, "at_most_once") || fsm.UsesAtMostOnce(u.Template) {
+		return s.Level.RequireLevel(ctx, fsm.AtMostOnceLevel, "at_most_once")
+	}
 	if slices.Contains(u.Fields, "cleanup_timeout") {
 		return s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "cleanup_timeout")
 	}

@@ -86,6 +86,10 @@ func (s *Service) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobReques
 	if text := replacedRetry(job.OwnRetry, job.Steps); text != "" && (slices.Contains(u.fields, "retry") || slices.Contains(u.fields, "steps")) {
 		call.Warn(ctx, "retry_replaced", "%s", text) // a retry of the request gets the same job
 	}
+	mayConflict := slices.ContainsFunc(u.fields, func(f string) bool { return f == "at_most_once" || f == "retry" || f == "steps" })
+	if text := overriddenRetry(job.AtMostOnce, job.OwnRetry, job.Steps); text != "" && mayConflict {
+		call.Warn(ctx, "retry_unused", "%s", text)
+	}
 	s.warnIfDead(ctx, u.ref, job)
 	if slices.Contains(u.fields, "queue") && timetable.IsRecurring(job.Schedule) {
 		s.warnOfLeftBehind(ctx, u.ref)

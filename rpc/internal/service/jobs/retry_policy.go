@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -55,4 +56,18 @@ func (s *Service) warnIfStrictUnused(ctx context.Context, job validate.JobRef, q
 	if isUnlimited {
 		call.WarnOfState(ctx, "strict_max_elapsed_unused", validate.StrictUnused)
 	}
+}
+
+// overriddenRetry returns the text of the warning retry_unused if a job or a step asks for attempts that at_most_once rules out.
+func overriddenRetry(atMostOnce bool, own *carillonv1.RetryPolicy, steps []*carillonv1.Step) string {
+	const rest = "retry.max_attempts has no effect, because at_most_once allows one attempt; remove one of the two"
+	if atMostOnce && own.GetMaxAttempts() > 1 {
+		return rest
+	}
+	for _, s := range steps {
+		if (atMostOnce || s.GetAtMostOnce()) && s.GetRetry().GetMaxAttempts() > 1 {
+			return fmt.Sprintf("step %.80q: %s", s.GetName(), rest)
+		}
+	}
+	return ""
 }

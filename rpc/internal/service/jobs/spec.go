@@ -50,6 +50,9 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 	if text := replacedRetry(spec.Retry, spec.Steps[:len(c.Template.Steps)]); text != "" {
 		v.Warn("retry_replaced", "%s", text)
 	}
+	if text := overriddenRetry(spec.AtMostOnce, spec.Retry, spec.Steps[:len(c.Template.Steps)]); text != "" {
+		v.Warn("retry_unused", "%s", text)
+	}
 	return c
 }
 

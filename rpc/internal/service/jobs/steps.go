@@ -42,6 +42,7 @@ func (s *Service) parseStep(v *validate.Violations, step *carillonv1.Step) *stor
 		Payload:          v.Data("job.payload", step.Payload, step.PayloadText, step.PayloadJson),
 		LeaseMs:          v.Duration("job.lease", step.Lease, 0, limits.MinLease, limits.MaxLease),
 		AttemptTimeoutMs: v.Duration("job.attempt_timeout", step.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+		AtMostOnce:       step.AtMostOnce,
 	}
 	v.OptionalName("job.queue", step.Queue)
 	s.payload(v, out.Payload, step.ContentType, "")

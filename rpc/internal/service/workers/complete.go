@@ -118,6 +118,7 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 			c.cmd.RetryAfterMs, c.cmd.HasRetryAfter = after, true
 		}
 		c.cmd.WaitForUpgradeMs = v.Duration("failed.wait_for_upgrade", failed.WaitForUpgrade, 0, 0, limits.MaxRetryDelay)
+		c.cmd.Unstarted = failed.Unstarted
 		if failed.FailedStep != "" {
 			v.JournalName("failed.failed_step", failed.FailedStep)
 			c.cmd.FailedStep = failed.FailedStep
@@ -125,7 +126,7 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 	case r.GetSnoozed() != nil:
 		c.snoozed(&v, r.GetSnoozed(), nowMS)
 	case r.GetReleased() != nil:
-		c.cmd.Outcome = storagev1.Outcome_OUTCOME_RELEASED
+		c.cmd.Outcome, c.cmd.Unstarted = storagev1.Outcome_OUTCOME_RELEASED, r.GetReleased().Unstarted
 	default:
 		v.Add("outcome", "is required: one of succeeded, failed, snoozed, released")
 	}

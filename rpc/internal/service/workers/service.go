@@ -130,8 +130,14 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		res.Leases = append(res.Leases, lease)
 	}
 	res.SuggestExchange = len(granted) == poll.Max && poll.Max <= maxSuggestedClaim
-	call.From(ctx).Undelivered = func() { s.Poller.Release(granted[:delivered]) }
+	call.From(ctx).Undelivered = func() { s.Poller.Release(repeatable(granted[:delivered])) }
 	return res, nil
+}
+
+// repeatable omits the at-most-once leases. A response that seems undelivered may still reach a worker that has closed only its side of
+// the connection, so those are left to a retry of the claim.
+func repeatable(leases []*storagev1.Execution) []*storagev1.Execution {
+	return slices.DeleteFunc(slices.Clone(leases), func(e *storagev1.Execution) bool { return e.Template.GetAtMostOnce() })
 }
 
 // dropWithoutPayload disposes of a lease whose payload is gone. If its job has just been deleted, releasing it cancels it. Any
@@ -217,7 +223,7 @@ func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload 
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: convert.Map(t.GetHeaders()), Priority: t.GetPriority(),
 		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(fsm.BackoffMS(e)),
 		AttemptTimeout: s.attemptTimeLeft(e), HasJournal: e.HasJournal, UncountedAttempts: e.BudgetBase, ReceivedOrder: e.ReceivedOrder,
-		KeyScope: fsm.KeyScope(e),
+		KeyScope: fsm.KeyScope(e), AtMostOnce: t.GetAtMostOnce(), LastChance: fsm.IsLastChance(e),
 	}
 }
 

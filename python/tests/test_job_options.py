@@ -33,6 +33,7 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
     app = make_app(proxy.address)
     retry = Retry(max_attempts=2, first_delay=1, factor=2, max_delay=5, jitter=0, max_lost=2, max_elapsed=60, strict_max_elapsed=True)
     attempts = dict(queue=queue, priority=1, retry=retry, lease=5, attempt_timeout=5, headers={"a": "b"})
+    app.workflow(app.step("a", at_most_once=True), at_most_once=True).enqueue()
     app.job("a", tenant="default", labels={"a": "b"}, start_deadline=60, retention=3600, unique_key="k", **attempts).enqueue()
     app.job("a", delay=5, debounce_key="k", debounce_max_wait=60, supersede_retries=True).enqueue()
     app.job("a", sequence_key="k", sequence_on_failure="continue", cleanup_timeout=60).enqueue()

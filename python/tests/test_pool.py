@@ -134,7 +134,7 @@ def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_
             behind.extend(map(app.client.handle, ids[1:]))
         return reply
 
-    app.enqueue_many([app.job("wait_if_marked", retry=ONE_ATTEMPT)] * 100)
+    app.enqueue_many([app.job("wait_if_marked", retry=TWO_ATTEMPTS)] * 100)
     proxy.intercept = make_one_slow
     work_behind_proxy(max_prefetch=3)
     pids("waits for end")
@@ -143,6 +143,25 @@ def test_prefetched_jobs_do_not_stay_behind_a_slow_task(app, proxy, work_behind_
     for job in behind:
         job.result(HANG)
     assert max(claims) <= 1 + 3
+
+
+@pytest.mark.parametrize("last", [{"retry": ONE_ATTEMPT}, {"at_most_once": True}, {"retry": carillon.Retry(max_lost=1)}])
+def test_last_attempts_are_not_prefetched(app, proxy, work_behind_proxy, last):
+    last_ids = {job.id for job in app.enqueue_many([app.job("pid", priority=0, **last)] * 60)}
+    jobs = [*app.enqueue_many([app.job("pid", priority=9)] * 60), *map(app.client.handle, last_ids)]
+    sizes = []
+
+    def note_sizes(call):
+        reply = call.forward()
+        if any(lease["jobId"] in last_ids for lease in reply.body.get("claim", reply.body).get("leases", ())):
+            sizes.append(call.body.get("claim", call.body)["maxExecutions"])
+        return reply
+
+    proxy.intercept = note_sizes
+    work_behind_proxy()
+    for job in jobs:
+        job.result(HANG)
+    assert set(sizes[1:]) == {1}  # The first claim that got one could not know.
 
 
 def test_leases_are_renewed_at_a_server_without_worker_timeouts(app, proxy, work_behind_proxy, tmp_path):

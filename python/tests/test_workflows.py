@@ -147,6 +147,18 @@ def test_an_old_server_is_sent_neither_steps_nor_sequence_keys(make_app, proxy):
             job.enqueue()
 
 
+def test_an_old_server_is_not_sent_at_most_once_jobs_or_steps(make_app, proxy):
+    app = make_app(proxy.address)
+    proxy.intercept = lambda call: Reply(200, {"apiRevision": 4}) if call.method == "GetClock" else call.forward()
+    for job in (app.job("a", at_most_once=True), app.workflow(app.step("a", at_most_once=True))):
+        with pytest.raises(carillon.CarillonError, match="too old to support at_most_once"):
+            job.enqueue()
+    app.workflow(app.step("a", at_most_once=False), at_most_once=False).enqueue()
+    assert "atMostOnce" not in str(proxy.bodies("CreateJob"))
+    with pytest.raises(TypeError, match="at_most_once must be True or False"):
+        app.job("a", at_most_once="no")
+
+
 def test_a_step_reads_the_error_and_the_items_of_its_ancestor(app, work):
     @app.task
     def numbers() -> list[int]:

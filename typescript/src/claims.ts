@@ -5,6 +5,7 @@ import { isFinal } from "./errors.js";
 import type { Exchanger } from "./exchange.js";
 import type { ClaimResponse, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import type { Platform } from "./platform.js";
+import { isLastChance, Prefetch } from "./prefetch.js";
 import { newKey, retryingKey, tryMs } from "./retry.js";
 import { homeKey } from "./spread.js";
 import { StallDetector } from "./stall.js";
@@ -27,7 +28,7 @@ export interface Slots {
   accept(lease: Lease, claimSentAt: number): Delivery;
   /** Starts as many of the executions as have a free slot, and keeps the others for later. */
   enqueue(claimed: Delivery[]): Promise<void>;
-  /** Gives back an execution that has arrived after the run was told to stop. */
+  /** Gives back an execution without starting it. */
   release(e: Delivery): void;
   /** Makes the run wait for a promise before it ends. */
   track(promise: Promise<void>): void;
@@ -51,6 +52,7 @@ export class Claims {
   readonly #slots: Slots;
   readonly #home: { name: string };
   readonly #progress = new StallDetector();
+  readonly #prefetch: Prefetch;
   #unanswered = false;
 
   constructor(worker: WorkerSetup, { platform, exchanger, beats, slots, home }: Parts) {
@@ -60,6 +62,7 @@ export class Claims {
     this.#beats = beats;
     this.#slots = slots;
     this.#home = home;
+    this.#prefetch = new Prefetch(worker.config.prefetch);
   }
 
   /** Reports whether a claim has outlasted all its timeouts, as it does if an interceptor never returns. */
@@ -106,7 +109,8 @@ export class Claims {
         } else if (repeated) {
           this.#beats.hurry(claimed); // Their leases may be as old as the first try.
         }
-        await this.#slots.enqueue(claimed);
+        this.#prefetch.observe(answer.leases);
+        await this.#slots.enqueue(this.#releaseLastChances(claimed));
       } catch (error) {
         if (stop.aborted) {
           this.#slots.track(this.#reclaim(claim)); // The grace begins now.
@@ -119,6 +123,21 @@ export class Claims {
         await sleep(backoff(++failures + 4), stop);
       }
     }
+  }
+
+  /** Releases the last attempts that would have to wait for a slot, and returns the other executions. */
+  #releaseLastChances(claimed: Delivery[]): Delivery[] {
+    const free = this.#worker.config.concurrency - this.#slots.taken();
+    const kept: Delivery[] = [];
+    for (const e of claimed) {
+      if (kept.length >= free && isLastChance(e.lease)) {
+        this.#exchanger.follow(false);
+        this.#slots.release(e);
+      } else {
+        kept.push(e);
+      }
+    }
+    return kept;
   }
 
   #claimContext(): ContextValues {
@@ -142,7 +161,8 @@ export class Claims {
 
   /** Waits until an execution may be claimed, then briefly for more capacity, and says how many may. */
   async #capacity(stop: AbortSignal): Promise<number> {
-    const { concurrency, prefetch } = this.#worker.config;
+    const { concurrency } = this.#worker.config;
+    const prefetch = this.#prefetch.limit;
     const free = () => concurrency + prefetch - this.#slots.taken();
     const waitMs = Math.max(free() <= 0 ? gatherMs : 0, this.#exchanger.lingerMs);
     while (free() <= 0 && !stop.aborted) {

@@ -3,7 +3,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Delivery } from "./delivery.js";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
-import { NeedsNewerWorker } from "./errors.js";
+import { NeedsNewerServer, NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 import { awaitedKey } from "./keys.js";
 import { locationOf, typeOf, withoutRetryAdvice } from "./origin.js";
@@ -62,10 +62,10 @@ export function abandoned(e: Delivery, reason: Error): CompleteItem {
   return item(e, { case: "failed", value: { error: reason.message, errorType: reason instanceof TimedOut ? "TimedOut" : "Interrupted" } });
 }
 
-/** The end of a lease that nothing was done with. */
-export function released(lease: { executionId: string; leaseToken: string }): CompleteItem {
+/** Gives a lease back. An at-most-once execution is delivered again only if it is unstarted, meaning that no handler was called. */
+export function released(lease: { executionId: string; leaseToken: string }, unstarted: boolean): CompleteItem {
   const { executionId, leaseToken } = lease;
-  return create(CompleteItemSchema, { executionId, leaseToken, outcome: { case: "released", value: {} } });
+  return create(CompleteItemSchema, { executionId, leaseToken, outcome: { case: "released", value: { unstarted } } });
 }
 
 /** What follows from what the handler has thrown. What cannot be read, such as a date that is none, is a failure. */
@@ -74,6 +74,7 @@ export function thrown(e: Delivery, error: unknown, stopping: boolean, waitForUp
     const end = read(e, error, stopping);
     if (end.outcome.case === "failed" && waitForUpgradeMs > 0 && causes(error).some((one) => one instanceof NeedsNewerWorker)) {
       end.outcome.value.waitForUpgrade = durationFromMs(waitForUpgradeMs);
+      end.outcome.value.unstarted = !causes(error).some((one) => one instanceof NeedsNewerServer);
     }
     return end;
   } catch (unreadable) {

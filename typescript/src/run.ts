@@ -92,7 +92,7 @@ export class Run {
         claimed.forEach((e) => this.#waiting.add(e));
         return this.#fillSlots();
       },
-      release: (e) => this.#start(e),
+      release: (e) => this.#start(e, false),
       track: (promise) => this.#track(promise),
     };
     this.#reports = new Reports(worker, this.#beats, this.#deadLetters, home, this.#work.signal);
@@ -179,11 +179,11 @@ export class Run {
   }
 
   /** Calls the handler, or releases an execution that should no longer start. Other handlers may have kept it waiting. */
-  #start(e: Delivery): void {
+  #start(e: Delivery, mayStart = true): void {
     this.#waiting.delete(e);
-    if (!e.guard.start() || this.#stopping.signal.aborted || e.control.signal.aborted) {
+    if (!e.guard.start() || !mayStart || this.#stopping.signal.aborted || e.control.signal.aborted) {
       e.guard.yielded();
-      this.#track(this.#reports.report(e, released(e.lease)));
+      this.#track(this.#reports.report(e, released(e.lease, true)));
       this.#freed();
       return;
     }

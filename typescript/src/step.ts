@@ -11,7 +11,7 @@ export type TypedStep<Result> = Step & { readonly [resultType]?: [Result] };
 type StepInit = MessageInitShape<typeof StepSchema>;
 
 /** The fields that a step takes from its kind, or else from its workflow. */
-type StepDefaults = Pick<StepInit, "queue" | "priority" | "headers" | "retry" | "lease" | "attemptTimeout">;
+type StepDefaults = Pick<StepInit, "queue" | "priority" | "headers" | "retry" | "atMostOnce" | "lease" | "attemptTimeout">;
 
 /** Options of `Kind.step`. Without `args`, `payloadFrom` or `forEach`, the step gets the workflow's argument. */
 export interface StepOptions<Args> extends StepDefaults, Pick<StepInit, "name" | "when" | "parallelism"> {
@@ -45,6 +45,7 @@ export function makeStep<Args>(kind: string, defaults: StepDefaults, options: St
     queue: options.queue ?? defaults.queue,
     priority: options.priority ?? defaults.priority,
     retry: options.retry ?? defaults.retry,
+    atMostOnce: options.atMostOnce ?? defaults.atMostOnce,
     lease: options.lease ?? defaults.lease,
     attemptTimeout: options.attemptTimeout ?? defaults.attemptTimeout,
   });

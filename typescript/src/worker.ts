@@ -43,8 +43,8 @@ export interface WorkerConfig {
   concurrency?: number;
   /**
    * How many executions to claim beyond the concurrency, up to 1,000. It helps when handlers are much faster than a round trip. They are
-   * leased while they wait, so a crash costs them an attempt. They are released if the worker stops, or after a tenth of their attempt
-   * timeout. It needs a client from `connect` of `/node`. Default: 0.
+   * leased while they wait, so a crash costs them an attempt. A last attempt is therefore not prefetched. They are released if the worker
+   * stops, or after a tenth of their attempt timeout. It needs a client from `connect` of `/node`. Default: 0.
    */
   prefetch?: number;
   /**

@@ -163,8 +163,9 @@ test("a handler that blocks for ever ends the process, and the other jobs lose n
 
 test("prefetched jobs wait for a slot, unless they are cancelled, might time out or the worker stops", async (t) => {
   const q = new Queue(t, server);
-  const [first, second, cancelled] = [await q.add("obey"), await q.add("obey"), await q.add("identity")];
-  const [timed, last] = [await q.add("identity", { attemptTimeout: durationFromMs(5000) }), await q.add("identity")];
+  const add = (kind: string, options = {}) => q.add(kind, { retry: { maxAttempts: 2 }, ...options });
+  const [first, second, cancelled] = [await add("obey"), await add("obey"), await add("identity")];
+  const [timed, last] = [await add("identity", { attemptTimeout: durationFromMs(5000) }), await add("identity")];
   const worker = q.spawn({ concurrency: 1, prefetch: 1000, graceMs: 600_000 });
   await eventually(async () => (await q.get(timed)).attempts[0]?.outcome === Outcome.RELEASED, () => "it is released");
   await q.expectRenewals(second, last);
@@ -175,6 +176,19 @@ test("prefetched jobs wait for a slot, unless they are cancelled, might time out
   process.kill(worker.pid, "SIGTERM");
   await q.reaches(last, "READY");
   await q.expectRenewals(second);
+});
+
+test("a last attempt does not wait for a slot, so a crash cannot make it a dead letter", async (t) => {
+  const q = new Queue(t, server);
+  q.spawn({ concurrency: 1, prefetch: 1000 });
+  const running = await q.add("obey", { retry: { maxAttempts: 2 } });
+  await q.reaches(running, "LEASED");
+  const last = await q.add("identity", { atMostOnce: true });
+  await eventually(async () => (await q.get(last)).attempts[0]?.outcome === Outcome.RELEASED, () => "it is released");
+  await q.expectRenewals(running);
+  assert.equal((await q.get(last)).attempts.length, 1);
+  await server.client.executions.cancelExecution({ id: running });
+  await q.reaches(last, "SUCCEEDED");
 });
 
 test("a worker with another transport warns", async (t) => {

@@ -121,6 +121,7 @@ class Attempt:
         self._kind = self.execution.kind
         self._task = host.app.tasks.get(self._kind)
         self._payload = lease.get("payload", "")
+        self._at_most_once = lease.get("atMostOnce", False)
         self._has_payload_ref = bool(lease.get("payloadRef"))
         self._deadline = lease["received"] + _timeout_of(lease)
         self._was_forced = False
@@ -373,6 +374,8 @@ class Attempt:
         is_too_old = isinstance(error, NeedsUpgrade | ServerNeedsUpgrade) or (self._kind and not self._task)
         if is_too_old and self.host.options.wait_for_upgrade:  # The lease process logs this, at a limited rate.
             failed["waitForUpgrade"] = duration("wait_for_upgrade", self.host.options.wait_for_upgrade)
+            if self._at_most_once and not isinstance(error, ServerNeedsUpgrade):
+                failed["unstarted"] = True
         # Waiting uses no attempt, so a later one suggests that the server fails the job instead.
         if not isinstance(error, Cancelled) and ("waitForUpgrade" not in failed or self.execution.attempt > 1):
             self._log_failure("failed", error)

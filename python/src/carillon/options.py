@@ -48,6 +48,8 @@ class Options(TypedDict, total=False):
     priority: int | None
     """From 0 to 9, where 9 is the highest."""
     retry: Retry | None
+    at_most_once: bool | None
+    """Never start the task again, even after a crash or a shutdown. The job becomes a dead letter instead. It overrides retry."""
     attempt_timeout: Duration | None
     run_timeout: Duration | None
     """The time limit for a run of a workflow, which then stops its steps and becomes a dead letter."""
@@ -152,6 +154,7 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
         if given.get(name) == "":
             raise ValueError(f"{name} is empty; pass None to leave it unset")
     given.pop("idempotency_key", None)
+    omit_default_at_most_once(given)
     if "create_before" in given:
         timestamp("create_before", given.pop("create_before"))
     if "at" in given and "delay" in given:
@@ -172,6 +175,15 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
         for name in given.keys() & {"unique_key", "debounce_key"}:
             given[name] = f"{kind}:{given[name]}"
     return {**to_message(given), "payload": to_base64(payload), "contentType": "application/json"}
+
+
+def omit_default_at_most_once(given: dict[str, Any]) -> None:
+    """Keeps at_most_once=False from requiring a server that knows the option."""
+    value = given.pop("at_most_once", False)
+    if not isinstance(value, bool):
+        raise TypeError(f"at_most_once must be True or False, not {value!r}")
+    if value:
+        given["at_most_once"] = True
 
 
 def _retry_policy(retry: Retry) -> Message:
@@ -238,7 +250,7 @@ def _take_every(given: dict[str, Any]) -> Message:
 _REVISIONS = {
     _camel_case(name): (revision, name)
     for revision, names in (
-        (5, ("cleanup_timeout",)),
+        (5, ("cleanup_timeout", "at_most_once")),
         (4, ("run_timeout",)),
         (3, ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps", "supersede_retries", "strict_max_elapsed")),
         (2, ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed", "strict_overlap", "tag_id", "dialect")),
@@ -251,6 +263,8 @@ def revision_needed(spec: Message) -> tuple[int, str]:
     """Returns the lowest API revision that understands all of spec, and the option that needs it."""
     fields = {*spec, *spec.get("retry", ()), *spec.get("schedule", {}).get("cron", ())}
     needed = next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))
+    if any(step.get("atMostOnce") for step in spec.get("steps", ()) if isinstance(step, dict)):
+        return _REVISIONS["atMostOnce"]
     if any(step.get("when") == "STEP_CONDITION_CLEANUP" for step in spec.get("steps", ()) if isinstance(step, dict)):
         return max(needed, (4, 'when="cleanup"'))
     return needed

@@ -17,6 +17,8 @@ export class TrackedLease {
   /** Infinity if the attempt has no timeout. */
   readonly timeoutMs: number;
   enforcesTimeout = false;
+  /** False for an at-most-once lease until the run has adopted it. The run might still resend the claim, and start it from that. */
+  isReleasable: boolean;
   /** The outcome and the last checkpoint of a handler that has ended, until the server has responded to them. */
   item: CompleteItem | undefined;
   progress: Uint8Array | undefined;
@@ -31,6 +33,7 @@ export class TrackedLease {
   constructor(lease: Lease, receivedAt: number, table: LeaseTable, index: number) {
     const { logFields, leaseMs } = new Execution(lease)[deliveryKey];
     this.ids = { executionId: lease.executionId, leaseToken: lease.leaseToken };
+    this.isReleasable = !lease.atMostOnce;
     this.logFields = logFields;
     this.leaseMs = leaseMs;
     this.receivedAt = this.renewedAt = receivedAt;
@@ -68,8 +71,8 @@ export class TrackedLease {
 
   /** Decides to give the lease back uncounted, if it is still at a stage. */
   releaseIf(stage: Stage): void {
-    if (this.#table.advance(this.#index, stage, Stage.Releasing)) {
-      this.item = released(this.ids);
+    if (this.isReleasable && this.#table.advance(this.#index, stage, Stage.Releasing)) {
+      this.item = released(this.ids, stage === Stage.Waiting);
     }
   }
 

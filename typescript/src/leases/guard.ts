@@ -22,7 +22,7 @@ export class LeaseGuard implements Platform {
   readonly run: number;
   readonly #thread: LeaseThread;
   /** The leases of the latest response that the run has not adopted, by token. */
-  readonly #offered = new Map<string, GuardedLease>();
+  readonly #offered = new Map<string, SharedLease>();
   #sliceBegan = 0;
 
   constructor(thread: LeaseThread, run: number) {
@@ -48,9 +48,12 @@ export class LeaseGuard implements Platform {
     this.#sliceBegan = performance.now();
   }
 
-  adopt({ leaseToken }: Lease): GuardedLease {
+  adopt({ leaseToken, atMostOnce }: Lease): GuardedLease {
     const lease = this.#offered.get(leaseToken);
     this.#offered.delete(leaseToken);
+    if (atMostOnce) {
+      lease?.allowRelease();
+    }
     return lease ?? unguarded;
   }
 
@@ -101,6 +104,10 @@ class SharedLease implements GuardedLease {
 
   yielded(): void {
     this.#batch.table.advance(this.#index, Stage.Calling, Stage.Running);
+  }
+
+  allowRelease(): void {
+    this.#batch.thread.note({ call: this.#batch.call, index: this.#index, isReleasable: true });
   }
 
   enforceTimeout(): void {

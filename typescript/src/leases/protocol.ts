@@ -48,6 +48,7 @@ export interface Note {
   call: number;
   index: number;
   enforcesTimeout?: true;
+  isReleasable?: true;
   item?: CompleteItem;
   progress?: Uint8Array;
 }

@@ -91,6 +91,10 @@ class Lease:
         self.timeout = parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
         self.attempt_deadline = now + self.timeout
         self.enforces_timeout = False
+        self.at_most_once: bool = granted.get("atMostOnce", False)
+        attempts_left = granted.get("maxAttempts", math.inf) - granted.get("attempt", 1) + granted.get("uncountedAttempts", 0)
+        self.is_last_chance: bool = granted.get("lastChance", False) or attempts_left <= 0
+        """Whether losing the lease would make the job a dead letter. Servers before 0.5.0 do not say."""
         self.awaited_results = 0
         """For how many results of other jobs the task is waiting."""
         self._timer: asyncio.TimerHandle | None = None
@@ -130,6 +134,10 @@ class Lease:
     def why_ended(self) -> Reason:
         """A lease that was renewed up to the attempt's deadline cannot have expired, so the server has seen the timeout first."""
         return "timeout" if self.renewed + self.length >= self.attempt_deadline else "lease_lost"
+
+    def unstarted(self) -> Message:
+        """Returns the outcome of a task that was never called. Servers that have no at-most-once jobs would refuse the field."""
+        return {"released": {"unstarted": True} if self.at_most_once else {}}
 
     def completion(self, outcome: Message) -> Message:
         """Returns the CompleteItem for what the task did, given why it was asked to stop."""

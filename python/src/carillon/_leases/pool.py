@@ -23,7 +23,10 @@ _WINDOW_SHARE = 0.4
 
 
 class Pool(Runner):
-    """Prefetched jobs wait here rather than in a process, so that a crash or a slow task does not affect them."""
+    """Prefetched jobs wait here rather than in a process, so that a crash or a slow task does not affect them.
+
+    Killing the whole worker still costs them an attempt, so a last attempt never waits, and the pool does not prefetch while it gets any.
+    """
 
     lingers = False
 
@@ -38,6 +41,8 @@ class Pool(Runner):
         self._window = _MAX_WAIT * _WINDOW_SHARE
         self._recent: deque[float] = deque(maxlen=config.max_prefetch)  # when short tasks ended
         self._started = 0
+        self._max_prefetch = config.max_prefetch
+        self._jobs_until_prefetch = 0
         # The end of a socket does not reveal an exit, because the processes that a task forks keep it open.
         asyncio.get_running_loop().add_signal_handler(signal.SIGCHLD, self._check)
 
@@ -52,7 +57,7 @@ class Pool(Runner):
         oldest = time.monotonic() - self._window
         while self._recent and self._recent[0] < oldest:
             self._recent.popleft()
-        return len(self._recent) if self.slots() else 0
+        return len(self._recent) if self.slots() and not self._jobs_until_prefetch else 0
 
     def start(self, lease: Lease, granted: Message) -> None:
         lease.enforce_timeout()
@@ -61,6 +66,9 @@ class Pool(Runner):
         self._waiting[lease] = granted
         lease.set_timer(max_wait, self._release, lease)
         self._dispatch()
+        self._jobs_until_prefetch = self._max_prefetch if lease.is_last_chance else max(self._jobs_until_prefetch - 1, 0)
+        if lease.is_last_chance and lease in self._waiting:
+            self._release(lease)
 
     def interrupt(self, lease: Lease, reason: Reason) -> None:
         if lease in self._waiting:
@@ -118,7 +126,7 @@ class Pool(Runner):
     def _release(self, lease: Lease) -> None:
         del self._waiting[lease]
         self._recent.clear()
-        self._handle(("finish", lease.number, {"released": {}}))
+        self._handle(("finish", lease.number, lease.unstarted()))
         self._report_started()
 
     def _report_started(self) -> None:

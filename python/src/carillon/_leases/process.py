@@ -235,6 +235,8 @@ class _Manager:
         lease.cancel_timer()
         self._unreported.add(lease)
         item = lease.completion(outcome)
+        if lease.is_last_chance and "released" in item:  # A crash before the next exchange would make it a dead letter.
+            self._claims.stop_exchanging()
         if "waitForUpgrade" in item.get("failed", ()):
             self._upgrades.report(lease, item["failed"]["error"], time.monotonic())
         if lease.checkpoint and lease in self._heartbeats.leases:
@@ -286,7 +288,8 @@ class _Manager:
 
     async def _release_interrupted_claim(self) -> None:
         for granted in await self._claims.recover():
-            self._finish(Lease(next(self._numbers), granted), {"released": {}})
+            lease = Lease(next(self._numbers), granted)
+            self._finish(lease, lease.unstarted())
 
     async def _wait_until(self, condition: Callable[[], object], timeout: float | None = None) -> None:
         if condition():

@@ -113,7 +113,7 @@ class Slot:
 
     def _outcome_of_death(self, ending: str) -> Message:
         if self._process.has_unread_input and not self.lease.reason:  # It died before the task began.
-            return {"released": {}}
+            return self.lease.unstarted()
         error = f"the task's process was killed ({self.lease.reason})" if self.lease.reason else f"the task's process {ending}"
         text = f"{self.lease} failed: {error}\n{self._process.stack}".strip()
         log.warning("%s", text)

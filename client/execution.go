@@ -88,6 +88,7 @@ type Execution struct {
 	// These are the library's own copies: a handler may change the exported fields.
 	id, jobID, queue, handlerName string
 	attempt                       uint32
+	atMostOnce                    bool
 
 	token string
 	lease time.Duration
@@ -147,7 +148,7 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease), hasJournal: l.GetHasJournal(),
 		keyScope:  cmp.Or(l.GetKeyScope(), l.GetExecutionId()),
 		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedAt: now,
-		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(),
+		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(), atMostOnce: l.GetAtMostOnce(),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
 		e.attemptDeadline = now.Add(e.AttemptTimeout)
@@ -309,7 +310,7 @@ func retryDelay(err error) *durationpb.Duration {
 
 // Release wraps a handler's error to return the execution to its queue as if it had
 // never been claimed. It is immediately available to any worker, and the attempt is
-// not counted.
+// not counted. The execution of a [Job.AtMostOnce] becomes a dead letter instead.
 //
 // A worker that releases executions because it cannot work at the moment should also
 // set [WorkerConfig.Gate]; otherwise it claims them again right away.
@@ -320,8 +321,8 @@ type released struct{ error }
 func (e *released) Unwrap() error { return e.error }
 
 // SnoozeUntil returns an error with which a handler postpones the execution until t. A
-// snooze is not a failure and never produces a dead letter. If t is in the past, the
-// next attempt starts immediately.
+// snooze is not a failure, and produces a dead letter only for a [Job.AtMostOnce]. If t
+// is in the past, the next attempt starts immediately.
 func SnoozeUntil(t time.Time) error { return &snoozed{until: t} }
 
 // SnoozeFor is like [SnoozeUntil], but postpones the execution by d, counted on the

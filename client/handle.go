@@ -79,13 +79,13 @@ func Mux(handlers map[string]Handler) Handler {
 			if ofStep := handlers[e.Step]; ofStep != nil {
 				h = ofStep
 			} else if h == nil {
-				return nil, &outdated{fmt.Errorf("no handler is named %q (the name of the workflow step)", e.Step)}
+				return nil, notHandled(fmt.Errorf("no handler is named %q (the name of the workflow step)", e.Step))
 			}
 		}
 		if h == nil {
 			err := fmt.Errorf("no handler is named %q (the job's header %q)", name, HandlerHeader)
 			if name != "" {
-				err = &outdated{err}
+				err = notHandled(err)
 			}
 			return nil, err
 		}

@@ -113,6 +113,10 @@ type Job struct {
 	// 30 days, when its execution is cancelled; see ErrCancelled in package durable. 0 means
 	// no cleanup.
 	CleanupTimeout time.Duration
+	// AtMostOnce never delivers an execution again once its handler may have started, unless it
+	// is requeued. It becomes a dead letter after a failure, a timeout, a crash, a shutdown, a
+	// snooze or a suspension. It overrides Retry, and applies to all Steps.
+	AtMostOnce bool
 }
 
 // Request converts the job to an item for [Client.BatchCreateJobs].
@@ -136,7 +140,7 @@ func (j Job) Spec() *JobSpec {
 		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
 		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
 		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps), RunTimeout: duration(j.RunTimeout),
-		CleanupTimeout: duration(j.CleanupTimeout),
+		CleanupTimeout: duration(j.CleanupTimeout), AtMostOnce: j.AtMostOnce,
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"runtime/debug"
 	"strings"
+
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
 )
 
 // Middleware wraps a [Handler] to run code before and after every attempt, for example
@@ -41,7 +43,7 @@ func panicked(ctx context.Context, p any) error {
 	stack := panicStack()
 	logOf(ctx).SetMuted(false)
 	Logger(ctx).Error("handler panicked", "panic", p, "stack", stack)
-	return fmt.Errorf("panic: %v\n%s", p, stack)
+	return errorinfo.OfPanic(fmt.Errorf("panic: %v\n%s", p, stack), p)
 }
 
 // panicStack returns the top of the stack, starting at the function that panicked.

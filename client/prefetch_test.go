@@ -134,3 +134,31 @@ func TestPlaceOfAHandlerThatPanicsIsTaken(t *testing.T) {
 		stop()
 	})
 }
+
+func TestALastAttemptIsNotPrefetched(t *testing.T) {
+	for _, ordinary := range []int{0, 2} {
+		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			jobs(t, c, ordinary)
+			var last []string
+			for i := range 30 {
+				last = append(last, create(t, c, client.Job{ID: fmt.Sprint("last-", i), Retry: &client.RetryPolicy{MaxAttempts: 1}}))
+			}
+			stop := work(t, c, client.WorkerConfig{Concurrency: 2, Prefetch: 10}, func(context.Context, *client.Execution) ([]byte, error) {
+				time.Sleep(time.Second)
+				defer time.Sleep(time.Second) // so that no other handler is ending meanwhile
+				if n := inState(s, last, leased); n > 2 {
+					t.Errorf("%d last attempts are leased to a worker with 2 slots", n)
+				}
+				return nil, nil
+			})
+			released := 0
+			for _, id := range last {
+				released += int(until(t, s, id, succeeded).GetAttemptsTotal()) - 1
+			}
+			if most := min(ordinary, 1) * 10; released > most {
+				t.Errorf("after %d other jobs, %d last attempts were claimed and released, want at most %d", ordinary, released, most)
+			}
+			stop()
+		})
+	}
+}

@@ -3,14 +3,20 @@ package client
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"time"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // slots limits how many executions a worker claims. Executions that are running or
 // prefetched (handling) are limited to concurrency plus prefetch. Those plus the ones
 // whose completion is unacknowledged (holding) may exceed that by one claim batch.
 // Only one goroutine may call wait.
+//
+// A crash costs the prefetched executions an attempt, so nothing is prefetched before
+// the worker has seen what its queues hold, or while they hold last attempts.
 type slots struct {
 	mu       sync.Mutex
 	handling int
@@ -19,19 +25,34 @@ type slots struct {
 	wanted  int
 	changed chan struct{}
 
+	concurrency, prefetch, claimBatch int
+
+	// The remaining fields change only on the goroutine that calls wait.
+	// toSee is how many more executions with attempts to spare must arrive before any are prefetched.
+	toSee                int
 	handlers, executions int
 	// A claim is worth sending when enough slots are free, and an exchange when a batch is.
 	enough, batch int
 }
 
 func newSlots(concurrency, prefetch, claimBatch int) *slots {
-	s := &slots{handlers: concurrency + prefetch, changed: make(chan struct{}, 1)}
-	s.executions, s.batch = s.handlers+claimBatch, min(s.handlers, claimBatch)
+	s := &slots{concurrency: concurrency, prefetch: prefetch, claimBatch: claimBatch, toSee: 1, changed: make(chan struct{}, 1)}
+	s.resize()
+	return s
+}
+
+// resize sets the limits. The caller must hold s.mu, unless s is new.
+func (s *slots) resize() {
+	prefetch := s.prefetch
+	if s.toSee > 0 {
+		prefetch = 0
+	}
+	s.handlers = s.concurrency + prefetch
+	s.executions, s.batch = s.handlers+s.claimBatch, min(s.handlers, s.claimBatch)
 	s.enough = max(1, s.batch/4)
 	if prefetch > 0 {
 		s.batch = min(s.batch, max(s.enough, prefetch/2)) // refill before the handlers run out of work
 	}
-	return s
 }
 
 // free returns the number of free slots. The caller must hold s.mu.
@@ -46,11 +67,22 @@ func (s *slots) want(n int) int {
 	return s.free()
 }
 
-func (s *slots) take(n int) {
+// take fills slots with the leases of a claim.
+func (s *slots) take(leases []*carillonv1.Lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.handling += n
-	s.holding += n
+	s.handling += len(leases)
+	s.holding += len(leases)
+	s.toSee = max(0, s.toSee-len(leases))
+	if slices.ContainsFunc(leases, isLastChance) {
+		s.toSee = s.prefetch
+	}
+	s.resize()
+}
+
+// isLastChance reports whether losing a lease would make its execution a dead letter. Servers before 0.5.0 do not say.
+func isLastChance(l *carillonv1.Lease) bool {
+	return l.GetLastChance() || l.GetMaxAttempts() > 0 && l.GetAttempt()-l.GetUncountedAttempts() >= l.GetMaxAttempts()
 }
 
 // handled records that a handler has returned, and settled that its completion is

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -59,7 +61,8 @@ type WorkerConfig struct {
 	// helps when handlers are much faster than a round trip to the server. Prefetched
 	// executions wait in the worker with their leases renewed, so other workers cannot
 	// run them. They are released if the worker stops before starting them, or if they
-	// have waited for a tenth of their attempt timeout. Default: 0.
+	// have waited for a tenth of their attempt timeout. A crash costs them an attempt, so
+	// a last attempt is not prefetched. Default: 0.
 	Prefetch int
 	// Middleware wraps the handler. The first element is the outermost.
 	Middleware []Middleware
@@ -119,6 +122,17 @@ type WorkerConfig struct {
 	// the worker stops or has no free slot, or in the second half of its attempt timeout.
 	// Default: 1 second. A negative value turns lingering off.
 	Linger time.Duration
+	// HealthAddress is a host and port, such as ":8081", on which Run serves [Worker.Health] at
+	// GET /healthz. Default: none.
+	HealthAddress string
+	// HealthCheck, if set, adds a condition of the application to [Worker.Health]. It must not
+	// block, and should fail only if restarting the worker can help.
+	HealthCheck func() error
+	// OnDeadLetter, if set, is called when the server has confirmed that an attempt's outcome
+	// made its execution a dead letter, or failed its workflow step permanently. Use it to report
+	// to an error tracker. It gets the handler's error, and the values of its context. Calls may
+	// be concurrent, and Run waits for them.
+	OnDeadLetter func(ctx context.Context, e *Execution, err error)
 }
 
 // Worker claims executions from queues and runs a [Handler] for each. It renews their
@@ -131,6 +145,7 @@ type Worker struct {
 	// invalid is the validation error for the configuration or the handler, or nil.
 	invalid *Error
 	weights map[string]uint32
+	running *activeRuns
 }
 
 // NewWorker returns a worker that runs handler for the executions in config.Queues. An
@@ -158,7 +173,10 @@ func NewWorker(c *Client, config WorkerConfig, handler Handler) *Worker {
 	if config.Logger == nil {
 		config.Logger = c.options.workerLogger
 	}
-	return &Worker{client: c, config: config, handler: handler, invalid: config.validate(handler), weights: config.weights()}
+	return &Worker{
+		client: c, config: config, handler: handler, invalid: config.validate(handler), weights: config.weights(),
+		running: &activeRuns{runs: map[*run]bool{}},
+	}
 }
 
 // Validate checks the worker's configuration without running it. It returns nil, or an
@@ -201,6 +219,8 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		return invalid("wait for upgrade", "want at most 7 days, is %s", c.WaitForUpgrade)
 	case c.Linger > time.Minute:
 		return invalid("linger", "want at most 60 s, is %s", c.Linger)
+	case c.HealthAddress != "" && !isListenAddress(c.HealthAddress):
+		return invalid("health address", "want a host and port, such as :8081, is %q", c.HealthAddress)
 	case slices.ContainsFunc(c.Middleware, func(m Middleware) bool { return m == nil }):
 		return invalid("middleware", "one of them is nil")
 	}
@@ -213,6 +233,14 @@ func (c WorkerConfig) validate(handler Handler) *Error {
 		}
 	}
 	return nil
+}
+
+func isListenAddress(address string) bool {
+	_, port, err := net.SplitHostPort(address)
+	if err == nil {
+		_, err = strconv.ParseUint(port, 10, 16)
+	}
+	return err == nil
 }
 
 // weights converts Weights to the type used in claim requests.
@@ -247,7 +275,8 @@ func defaultName() string {
 //
 // Run then shuts down gracefully. It stops claiming, gives running handlers
 // [WorkerConfig.Grace] to finish, cancels their contexts with [ErrShutdown] and waits
-// for them to return. Unfinished executions are released without counting an attempt.
+// for them to return. Unfinished executions are released without counting an attempt, except
+// that those of a [Job.AtMostOnce] become dead letters.
 //
 // Run returns nil if ctx was cancelled, even if work was left unfinished. Otherwise it
 // returns the server's error, [ErrWorkerStuck], or the error of [Worker.Validate]. Run
@@ -263,6 +292,11 @@ func (w *Worker) Run(ctx context.Context) error {
 	defer reportStuck(nil)
 	context.AfterFunc(stuck, stop)
 	r := newRun(ctx, w, reportStuck)
+	if err := w.running.join(r); err != nil {
+		r.stop()
+		return fmt.Errorf("run worker: %w", err)
+	}
+	defer w.running.leave(r)
 	r.background.Go(r.beats)
 	if w.config.CaptureLogs {
 		r.background.Go(func() { r.logs.run(r.work) })
@@ -285,8 +319,10 @@ func (w *Worker) Run(ctx context.Context) error {
 // server already granted are recovered instead of left to expire.
 func (r *run) claims(ctx context.Context) error {
 	defer r.exchanger.follow(false)
+	defer r.claimLoop.idle()
 	id, n := newKey(), 0 // n is 0 until the claim is sent
 	for failures, isFirst := 0, true; ; {
+		r.claimLoop.idle()
 		free := r.slots.wait(ctx, r.exchanger.linger())
 		if ctx.Err() != nil {
 			r.executions.Go(func() { r.reclaim(id, n) })
@@ -298,10 +334,12 @@ func (r *run) claims(ctx context.Context) error {
 			}
 			n = min(free, r.worker.config.ClaimBatch)
 		}
+		r.claimLoop.expectWithin(r.worker.config.Wait + 4*tryTimeout + claimLoopMargin)
 		req := r.worker.claimRequest(id, failures == 0, n)
 		res, err := r.exchangeOrClaim(r.atHome(ctx), req)
 		switch {
 		case err == nil:
+			r.claimLoop.setRefusal(nil)
 			r.logClaimRecovery()
 			id, n, failures = newKey(), 0, 0
 			r.exchanger.follow(res.GetSuggestExchange())
@@ -314,9 +352,11 @@ func (r *run) claims(ctx context.Context) error {
 			return nil
 		case needsCredentials(err) && r.worker.client.options.token != nil:
 			failures++
+			r.claimLoop.setRefusal(err)
 			r.logClaimDenial(err)
 			sleep(ctx, backoff(failures+4, 0))
 		case isFinal(err), isFirst && errors.Is(err, ErrTLS):
+			r.claimLoop.setRefusal(err)
 			return fmt.Errorf("claim executions: %w", err)
 		default:
 			failures++
@@ -363,6 +403,9 @@ func (r *run) exchangeOrClaim(ctx context.Context, req *carillonv1.ClaimRequest)
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
+	}
+	if !r.denialLogged.IsZero() { // a long poll would delay the news that the credentials are accepted
+		return r.claim(ctx, req, 0)
 	}
 	return r.claim(ctx, req, min(r.worker.config.Wait, transport.ProxySafeWait))
 }

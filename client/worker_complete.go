@@ -23,8 +23,10 @@ type completion struct {
 	// contentType is the job's, if item may have a result.
 	contentType string
 	// done is called once, when the outcome has been accepted or given up.
-	done  func()
-	tries int
+	done func()
+	// onDead, if set, is called before done if the outcome has made the execution a dead letter.
+	onDead func()
+	tries  int
 	// shortened is set once the result has been truncated for a proxy, replaced once a
 	// failure has taken the place of an invalid outcome, and denied once a denial has
 	// been logged.
@@ -104,6 +106,9 @@ func (r *reporter) resolveAll(batch []*completion, results []*carillonv1.Complet
 			continue
 		}
 		r.worker.config.Metrics.accepted()
+		if c.onDead != nil && results[i].GetState() == carillonv1.ExecutionState_EXECUTION_STATE_DEAD {
+			c.onDead()
+		}
 		c.done()
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/client/internal/throttle"
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/panics"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -31,6 +33,7 @@ type run struct {
 	claimFailing bool
 	// denialLogged is when a denied claim was last logged, or zero if one has succeeded since.
 	denialLogged time.Time
+	claimLoop    claimLoopHealth
 
 	// claiming ends when the worker begins to stop.
 	claiming context.Context
@@ -96,7 +99,7 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 		return
 	}
 	now := time.Now()
-	r.slots.take(len(leases))
+	r.slots.take(leases)
 	r.reporter.first.Expect(len(leases)) // short handlers finish together
 	executions := make([]*Execution, len(leases))
 	for i, lease := range leases {
@@ -110,6 +113,9 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 		r.metrics().waits(d.execution, 1)
 		if r.runQueue.join(d) {
 			r.begin(d)
+		} else if isLastChance(lease) && r.runQueue.remove(d.execution) != nil {
+			r.giveBack(d)
+			r.exchanger.follow(false) // until the release arrives, a crash would make it a dead letter
 		}
 	}
 	if repeated {
@@ -251,9 +257,14 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	}
 	if end.isOutdated && r.worker.config.WaitForUpgrade > 0 {
 		r.waitForUpgrade(ctx, e, end.item.GetFailed())
-		if e.attempt == 1 { // waiting uses no attempts, so a later one suggests that the server applies the failures
+		mayWait := !e.atMostOnce || end.item.GetFailed().GetUnstarted()
+		if e.attempt == 1 && mayWait { // waiting uses no attempts, so a later one suggests that the server applies the failures
 			end.name = "released"
 		}
+	}
+	if e.atMostOnce && end.asksForRestart() {
+		Logger(ctx).Warn("the execution becomes a dead letter, because it starts at most once", "outcome", end.name, "error", end.text)
+		end.name = "failed_final"
 	}
 	r.metrics().endedOne(e, took, end.name)
 	if end.item.GetFailed() != nil && end.name != "released" && !r.worker.config.QuietFailures {
@@ -266,17 +277,35 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	} else {
 		defer r.slots.handled() // afterwards, so that the claim for this slot finds the outcome
 	}
-	r.reporter.report(&completion{item: end.item, contentType: e.ContentType, done: func() { r.dropped(e) }})
+	c := &completion{item: end.item, contentType: e.ContentType, done: func() { r.dropped(e) }}
+	if end.err != nil && r.worker.config.OnDeadLetter != nil {
+		c.onDead = func() { r.executions.Go(func() { r.notifyOfDeadLetter(ctx, e, end.err) }) }
+	}
+	r.reporter.report(c)
 }
 
-// outcome describes how an attempt ended. It holds only text and bytes, so using it
-// never runs the handler's code.
+func (r *run) notifyOfDeadLetter(ctx context.Context, e *Execution, err error) {
+	_ = panics.Catch(r.log, func() error { // it logs the panic
+		r.worker.config.OnDeadLetter(context.WithoutCancel(ctx), e, err)
+		return nil
+	})
+}
+
+// outcome describes how an attempt ended. Apart from err it holds only text and bytes,
+// so using it never runs the handler's code.
 type outcome struct {
 	// name is the outcome label in metrics, and text is the handler's error message.
 	name, text string
 	item       *carillonv1.CompleteItem
 	// isOutdated is set for a failure that a newer worker may not have.
 	isOutdated bool
+	// err is the handler's error, for WorkerConfig.OnDeadLetter.
+	err error
+}
+
+// asksForRestart reports whether a handler that has started is to start again without having failed.
+func (o *outcome) asksForRestart() bool {
+	return o.item.GetSnoozed() != nil || o.item.GetReleased() != nil && !o.item.GetReleased().GetUnstarted()
 }
 
 func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
@@ -294,11 +323,13 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 		final  *nonRetryable
 		back   *released
 	)
-	end.text = errorText(err)
+	end.text, end.err = errorText(err), err
 	switch {
 	case timedOut(ctx, e):
 		failed := timeoutFailure(end.text)
 		end.name, end.text, end.item.Outcome = "timed_out", failed.Error, failure(failed)
+	case e.atMostOnce && errorinfo.IsUnstarted(err) && !errors.As(err, new(*outdated)):
+		end.name, end.item = "released", releaseOf(e.id, e.token)
 	case errors.As(err, &snooze):
 		end.name, end.item.Outcome = "snoozed", &carillonv1.CompleteItem_Snoozed{Snoozed: snooze.message()}
 	case errors.As(err, &final):
@@ -309,7 +340,12 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 	default:
 		end.name, end.item.Outcome = "failed", failure(&carillonv1.Failed{Error: end.text, RetryAfter: retryDelay(err)})
 	}
-	end.isOutdated = end.item.GetFailed() != nil && errors.As(err, new(*outdated))
+	if failed := end.item.GetFailed(); failed != nil {
+		end.isOutdated = errors.As(err, new(*outdated))
+		failed.Unstarted = end.isOutdated && errorinfo.IsUnstarted(err)
+		name, location := errorinfo.Describe(err)
+		failed.ErrorType, failed.ErrorLocation = cleanText(name), cleanText(location)
+	}
 	return end
 }
 
@@ -317,10 +353,12 @@ func failure(f *carillonv1.Failed) *carillonv1.CompleteItem_Failed {
 	return &carillonv1.CompleteItem_Failed{Failed: f}
 }
 
-// errorText returns err's message in a form that the server accepts: valid UTF-8,
-// without NUL bytes and at most maxErrorBytes long.
-func errorText(err error) string {
-	text := strings.ReplaceAll(err.Error(), "\x00", "\uFFFD")
+func errorText(err error) string { return cleanText(err.Error()) }
+
+// cleanText returns text in a form that the server accepts: valid UTF-8, without NUL
+// bytes and at most maxErrorBytes long.
+func cleanText(text string) string {
+	text = strings.ReplaceAll(text, "\x00", "\uFFFD")
 	text = strings.ToValidUTF8(text, "\uFFFD")
 	if len(text) > maxErrorBytes {
 		// Drop a rune that the cut has split.
@@ -337,8 +375,10 @@ func (r *run) release(leases []*carillonv1.Lease) {
 	}
 }
 
+// releaseOf returns the report for a lease whose work has not begun.
 func releaseOf(id, token string) *carillonv1.CompleteItem {
-	return &carillonv1.CompleteItem{ExecutionId: id, LeaseToken: token, Outcome: &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}}}
+	unstarted := &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{Unstarted: true}}
+	return &carillonv1.CompleteItem{ExecutionId: id, LeaseToken: token, Outcome: unstarted}
 }
 
 // stop performs the graceful shutdown described at Worker.Run. The run queue is empty.

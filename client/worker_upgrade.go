@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -15,6 +16,9 @@ import (
 type outdated struct{ error }
 
 func (e *outdated) Unwrap() error { return e.error }
+
+// notHandled marks the failure of a job that fits none of this worker's handlers, so that none was called.
+func notHandled(err error) error { return &outdated{errorinfo.Unstarted(err)} }
 
 // waitForUpgrade asks the server to keep an execution for a newer worker instead of applying its failure.
 func (r *run) waitForUpgrade(ctx context.Context, e *Execution, failed *carillonv1.Failed) {
@@ -36,7 +40,7 @@ func checkUnknownField(ctx context.Context, unknown error) error {
 	switch {
 	case !ok:
 	case scope.run.worker.config.StrictPayloads:
-		return &outdated{unknown}
+		return notHandled(unknown)
 	case scope.run.fieldWarnings.Allow(scope.execution.handlerName, time.Hour):
 		Logger(ctx).Warn("the handler ignores a field of its payload: set StrictPayloads to leave such jobs to a newer worker",
 			"handler", scope.execution.handlerName, "error", unknown)

@@ -53,6 +53,8 @@ type Step struct {
 	Priority              *uint32
 	Retry                 *RetryPolicy
 	Lease, AttemptTimeout time.Duration
+	// AtMostOnce is [Job.AtMostOnce] for this step alone.
+	AtMostOnce bool
 }
 
 // Spec converts the step to its protobuf message, for example for [Client.UpdateJob].
@@ -60,7 +62,7 @@ func (s Step) Spec() *carillonv1.Step {
 	return &carillonv1.Step{
 		Name: s.Name, After: s.After, When: s.When, PayloadFrom: s.PayloadFrom, ForEach: s.ForEach, Parallelism: s.Parallelism,
 		Payload: s.Payload, ContentType: s.ContentType, Headers: s.Headers, Queue: s.Queue, Priority: s.Priority,
-		Retry: s.Retry, Lease: duration(s.Lease), AttemptTimeout: duration(s.AttemptTimeout),
+		Retry: s.Retry, Lease: duration(s.Lease), AttemptTimeout: duration(s.AttemptTimeout), AtMostOnce: s.AtMostOnce,
 	}
 }
 

@@ -22,12 +22,12 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
 )
 
 // ExitTempFail is the exit code with which a program snoozes its execution: nothing
@@ -77,10 +77,13 @@ type Config struct {
 }
 
 // Runner runs a program once per execution. Create one with [New].
-type Runner struct{ config Config }
+type Runner struct {
+	config Config
+	starts *startFailures
+}
 
 // New returns a Runner, or an error if the configuration is invalid. If the program
-// does not exist or cannot be executed, the error wraps an [*exec.Error].
+// does not exist or cannot be executed, the error wraps an [*os/exec.Error].
 func New(config Config) (*Runner, error) {
 	switch {
 	case len(config.Args) == 0:
@@ -100,14 +103,10 @@ func New(config Config) (*Runner, error) {
 	if slices.Contains(config.FatalCodes, ExitTempFail) {
 		return nil, fmt.Errorf("fatal-exit: %d is reserved for requesting another attempt", ExitTempFail)
 	}
-	path, err := exec.LookPath(config.Args[0])
-	if err != nil {
-		return nil, fmt.Errorf("find program: %w", err)
+	if err := checkProgram(config.Args[0]); err != nil {
+		return nil, err
 	}
-	if err := checkScript(path); err != nil {
-		return nil, fmt.Errorf("check program: %w", &exec.Error{Name: config.Args[0], Err: err})
-	}
-	return &Runner{config: config}, nil
+	return &Runner{config: config, starts: new(startFailures)}, nil
 }
 
 // errTimeout is the context's cause when Config.Timeout expires.
@@ -167,9 +166,13 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 		cmd.Env = append(cmd.Env, prefix+"ITEMS_FILE="+path)
 	}
 	p, err := start(ctx, cmd, r.streams(e, log))
+	r.starts.record(err)
 	if err != nil {
 		log.Error("could not start program", "error", err)
 		return nil, fmt.Errorf("start program: %w", err)
+	}
+	if p.tetherErr != nil {
+		log.Debug("the program's children would survive if the worker were killed", "error", p.tetherErr)
 	}
 	if err := p.end(ctx, r.config.KillAfter, r.config.AtMostOnce || e.ContentType == scriptType); err != nil {
 		log.Warn("could not close the program's pipes cleanly", "error", err)
@@ -241,7 +244,8 @@ func (r *Runner) outcome(p *process, stopped error) ([]byte, error) {
 	} else if meaning := meanings[code]; meaning != "" {
 		status += " (" + meaning + ")"
 	}
-	err := errors.New(withOutput(status, p.result.tail.text(maxStdoutTail), p.stderr.text(maxStderrTail)))
+	text := withOutput(status, p.result.tail.text(maxStdoutTail), p.stderr.text(maxStderrTail))
+	err := errorinfo.WithType(errors.New(text), p.cmd.ProcessState.String())
 	switch {
 	case errors.Is(stopped, errTimeout):
 		return nil, fmt.Errorf("timeout after %s: %w", r.config.Timeout, err)

@@ -42,6 +42,9 @@ type process struct {
 	// writing counts the goroutine that writes standard input. Reaping the program closes its pipe.
 	writing sync.WaitGroup
 	reaped
+	// untether ends the guard against this process's death. tetherErr is why that guard is missing.
+	untether  func()
+	tetherErr error
 }
 
 // streams describes a program's standard streams.
@@ -77,6 +80,7 @@ func start(ctx context.Context, cmd *exec.Cmd, s streams) (*process, error) {
 	if err != nil {
 		return nil, errors.Join(err, p.faults[2], stdout.Close(), stderr.Close())
 	}
+	p.untether, p.tetherErr = tether(cmd.Process.Pid)
 	p.writing.Go(func() {
 		_, _ = stdin.Write(s.stdin) // a program need not read its input
 		_ = stdin.Close()
@@ -110,6 +114,7 @@ func allowReopening(cmd *exec.Cmd) {
 // it waits for the processes that share the program's output, and leaves the others
 // running. The error concerns the pipes; the exit status is in cmd.ProcessState.
 func (p *process) end(stop context.Context, killAfter time.Duration, keepBackground bool) error {
+	defer p.untether()
 	defer p.writing.Wait()
 	var waiting sync.WaitGroup
 	defer waiting.Wait()

@@ -33,6 +33,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
 )
 
 // Config specifies where and how executions are delivered. All fields except Secrets,
@@ -165,11 +166,11 @@ func (r *Relay) Close() { r.http.CloseIdleConnections() }
 // or the breaker is probing, executions are snoozed instead. See docs/guides/workers.md.
 func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error) {
 	if wait := r.throttle.remaining(); wait > 0 {
-		return nil, client.Release(fmt.Errorf("%w for another %s", errThrottled, wait.Round(time.Millisecond)))
+		return nil, client.Release(errorinfo.Unstarted(fmt.Errorf("%w for another %s", errThrottled, wait.Round(time.Millisecond))))
 	}
 	done, probe, err := r.breaker.allow()
 	if err != nil {
-		return nil, client.Release(err)
+		return nil, client.Release(errorinfo.Unstarted(err))
 	}
 	began := time.Now()
 	header := http.Header{}

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
 	"github.com/carillon-scheduler/carillon/internal/truncate"
 )
 
@@ -99,15 +100,15 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, ve
 	case errors.Is(verdict, errInterrupted):
 		return nil, fmt.Errorf("stopped, %w", context.Cause(ctx))
 	case a.err != nil && !a.sent:
-		return nil, fmt.Errorf("%w: nothing was sent: %w", client.SnoozeFor(r.config.Pause), a.err)
+		return nil, errorinfo.Unstarted(fmt.Errorf("%w: nothing was sent: %w", client.SnoozeFor(r.config.Pause), a.err))
 	case a.err != nil:
 		return nil, a.err
 	case a.status >= 200 && a.status < 300:
 		return truncate.End(a.body), nil
 	case a.status < 400:
-		return nil, fmt.Errorf("%s: redirect to %q is not followed", a.text, a.location)
+		return nil, a.failure(fmt.Sprintf(": redirect to %q is not followed", a.location))
 	}
-	err := errors.New(a.text + bodyExcerpt(a.body))
+	err := a.failure(bodyExcerpt(a.body))
 	switch {
 	case !retryable(a.status):
 		return nil, client.NonRetryable(err)
@@ -115,6 +116,11 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, ve
 		return nil, client.RetryAfter(err, a.retryAfter)
 	}
 	return nil, err
+}
+
+// failure returns an error that begins with the status line, and whose type is the status.
+func (a response) failure(detail string) error {
+	return errorinfo.WithType(errors.New(a.text+detail), fmt.Sprint("HTTP ", a.status))
 }
 
 // bodyExcerpt formats the start of a response body as a one-line suffix for an error.

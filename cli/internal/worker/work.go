@@ -105,7 +105,9 @@ func WorkCommand(dial connection.Dialer) *cmd.Command {
 				return exit.Usagef(c, "--%s", err)
 			}
 			captures := c.Bool("capture-logs") || c.Bool("no-result") && !c.IsSet("capture-logs")
-			config := client.WorkerConfig{Logger: logger, CaptureLogs: captures, StuckAfter: c.Duration("kill-after") + time.Minute}
+			config := client.WorkerConfig{
+				Logger: logger, CaptureLogs: captures, StuckAfter: c.Duration("kill-after") + time.Minute, HealthCheck: runner.Health,
+			}
 			return runUntilSignals(c, dial, server, config, runner.Handle)
 		}),
 	}
@@ -124,6 +126,8 @@ func workerFlags(concurrency int) []flags.Flag {
 		flags.String("name", "Worker `NAME` to record in the execution history").DefaultText("host name and process id").In(worker).Sets("worker"),
 		flags.String("metrics-listen", "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)").
 			DefaultText("disabled").In(worker).AllowEmpty(),
+		flags.String("health-address", "Serve a health probe at /healthz on this `ADDRESS` (host:port)").
+			DefaultText("disabled").In(worker).AllowEmpty().FromEnv().Sets("health address"),
 		flags.LogLevel.In(worker),
 		flags.String("log-format", "`FORMAT`: text or json").Default("text").In(worker),
 	)
@@ -169,7 +173,7 @@ func readWorkerFlags(c *cli.Context, config *client.WorkerConfig) error {
 	if config.Queues, config.Weights, err = parseQueues(c.StringSlice("queue")); err != nil {
 		return exit.Usagef(c, "--queue %s", err)
 	}
-	config.Name = c.String("name")
+	config.Name, config.HealthAddress = c.String("name"), c.String("health-address")
 	config.Concurrency, config.Lease = c.Int("concurrency"), c.Duration("lease")
 	if config.Grace = c.Duration("grace"); config.Grace == 0 {
 		config.Grace = -1 // none

@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+
+	"github.com/carillon-scheduler/carillon/internal/errorinfo"
 )
 
 var errGoexit = errors.New("a parallel branch called runtime.Goexit")
@@ -98,7 +100,7 @@ func (f *fork) call(ctx context.Context, index int) {
 		if err, ok := p.(error); ok && errors.Is(err, ErrSuspended) {
 			f.err = err
 		} else if p != nil {
-			f.panicked = fmt.Errorf("parallel branch %d panicked: %v\n%s", index, p, debug.Stack())
+			f.panicked = errorinfo.OfPanic(fmt.Errorf("parallel branch %d panicked: %v\n%s", index, p, debug.Stack()), p)
 		}
 		if f.onEnd != nil {
 			f.onEnd()

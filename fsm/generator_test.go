@@ -103,6 +103,7 @@ var commandDraws = []struct {
 	{8, JobFeaturesLevel, (*recorder).keyedCreate},
 	{3, JobFeaturesLevel, (*recorder).retryNow},
 	{1, JobFeaturesLevel, (*recorder).filterTask},
+	{1, SelectionLevel, (*recorder).retryTask},
 	{5, JobFeaturesLevel, (*recorder).updateFeatures},
 	{1, AuditLevel, (*recorder).audit},
 	{2, SplitLevel, (*recorder).split},
@@ -138,6 +139,9 @@ func (r *recorder) command() *storagev1.Command {
 	}
 	if r.hasWorkflows() {
 		r.addWorkflows(cmd)
+	}
+	if r.m.Meta().Level >= SelectionLevel {
+		r.addSelections(cmd)
 	}
 	r.addLogs(cmd)
 	return cmd

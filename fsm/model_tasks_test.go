@@ -45,6 +45,9 @@ func (m *modelTest) filterTask() {
 		return !strings.HasPrefix(j.id, filter.IdPrefix) || filter.Queue == "other" || label != "" && j.label != label
 	})
 	kind, dryRun, want := choose(m, cancelKind, cancelKind, deleteKind), m.oneIn(3), len(jobs)
+	if kind == cancelKind && m.level >= SelectionLevel && m.oneIn(2) { // the same filter in its other form
+		filter.Selection = &storagev1.Selection{Tenant: "t", IdPrefix: filter.IdPrefix, Queue: filter.Queue, Labels: filter.Labels}
+	}
 	task := m.startTask(kind, filter, dryRun)
 	m.incarnation++
 	if m.oneIn(2) {

@@ -130,6 +130,9 @@ func (m *modelTest) step(*rapid.T) {
 		add(2, m.onExecution(m.retryNow, "retrying"), m.filterTask, m.putAudit, m.repair)
 		add(1, m.onExecution(m.retryNow, storedStates...), m.setQueueTimeout)
 	}
+	if m.level >= SelectionLevel {
+		add(2, m.retryTask)
+	}
 	if m.level >= SplitLevel {
 		add(2, m.split)
 	}

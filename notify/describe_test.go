@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,10 +13,14 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/internal/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 func contains(t *testing.T, text string, parts ...string) {
@@ -175,6 +180,24 @@ func TestADeadLetterNamesTheJobsThatItBlocks(t *testing.T) {
 var billing = client.Job{ID: "billing", Schedule: client.Every(time.Minute), Steps: []client.Step{
 	{Name: "list"}, {Name: "charge", After: []string{"list"}, ForEach: "list", Queue: "bank"},
 }}
+
+func TestAFailureNamesItsErrorsTypeAndLocation(t *testing.T) {
+	s := clienttest.Start(t)
+	create(t, s, client.Job{ID: "a", Schedule: client.In(time.Second)})
+	s.Advance(time.Second)
+	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
+	claim := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(30 * time.Second)}
+	res, err := workers.Claim(t.Context(), connect.NewRequest(claim))
+	check(t, err)
+	lease := res.Msg.Leases[0]
+	failed := &carillonv1.Failed{Error: "no user", ErrorType: "Key\nError", ErrorLocation: "mail.py:7", NonRetryable: true}
+	_, err = workers.CompleteExecution(t.Context(), connect.NewRequest(&carillonv1.CompleteExecutionRequest{
+		Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Outcome: &carillonv1.CompleteExecutionRequest_Failed{Failed: failed},
+	}))
+	check(t, err)
+	contains(t, newReader(t, s.Client(), Config{Consumer: "n"}).expect("Job a failed"),
+		"Error: no user\nError type: Key Error\nError location: mail.py:7\n")
+}
 
 func TestAFailedRunNamesItsItem(t *testing.T) {
 	s := clienttest.Start(t)

@@ -335,6 +335,11 @@ func limitEdges() map[string][]edge {
 			func(j spec, s string) { j.Labels = map[string]string{"k": s} })},
 		"label_filters": {callEdge("label", (*testServer).ListJobs, &carillonv1.ListJobsRequest{Label: ids(16)},
 			&carillonv1.ListJobsRequest{Label: ids(17)})},
+		"error_type": nil, "error_location": nil, // see TestAnErrorsTypeAndLocationAreTruncated
+		"state_filters": nil, // see TestAnInvalidWhereNamesItsField
+		"task_filter": {callEdge("where.task", (*testServer).ListExecutions,
+			&carillonv1.ListExecutionsRequest{Where: &carillonv1.ExecutionFilter{Task: chars(4096)}},
+			&carillonv1.ListExecutionsRequest{Where: &carillonv1.ExecutionFilter{Task: chars(4097)}})},
 		"pause_rules": nil, // see TestPauseRulesAreBounded
 		"headers":     {jobEdge("job.headers", 64, 65, func(j spec, n int) { j.Headers = entries(n) })},
 		"header_key":  {jobEdge("job.headers", chars(128), chars(129), func(j spec, s string) { j.Headers = map[string]string{s: ""} })},

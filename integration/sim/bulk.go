@@ -12,7 +12,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// startFilterTask starts a task in all shards that cancels the executions, or deletes the jobs, that match a random filter.
+// startFilterTask starts a task in all shards that cancels or retries the executions, or deletes the jobs, that match a random filter.
 func (w *crew) startFilterTask() {
 	c := w.c
 	id, _ := w.key()
@@ -26,6 +26,12 @@ func (w *crew) startFilterTask() {
 	}
 	if c.rng.IntN(3) == 0 {
 		task.Filter.Labels = []*storagev1.LabelSelector{{Key: "team", Value: "a"}}
+	}
+	if f := task.Filter; c.atLevel(fsm.SelectionLevel) && task.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS && w.asked%2 == 0 {
+		f.Selection = &storagev1.Selection{Tenant: f.Tenant, Queue: f.Queue, IdPrefix: f.IdPrefix, Labels: f.Labels}
+		if w.asked%4 == 0 {
+			task.Kind = storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS
+		}
 	}
 	for _, shard := range c.shardIDs() {
 		w.send(shard, &storagev1.Command{StartTask: task}, ignore)

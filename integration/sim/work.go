@@ -152,6 +152,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 	case !c.trouble || n < 12:
 	case n < 16:
 		done.Outcome, done.Error = storagev1.Outcome_OUTCOME_FAILED, "failed"
+		done.ErrorType, done.ErrorLocation = "ValueError", "tasks.py:12"
 	case n == 16:
 		done.Outcome = storagev1.Outcome_OUTCOME_FAILED_FINAL
 	case n == 17:

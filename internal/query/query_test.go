@@ -79,9 +79,10 @@ func TestCountingOfQueuesIsBounded(t *testing.T) {
 }
 
 func TestDeadLettersBeyondTheTrackedGroupsAreStillCounted(t *testing.T) {
-	tally := newDeadTally()
+	tally := newDeadTally(false)
 	for i := range maxTrackedGroups + 1 {
-		tally.add(&storagev1.Execution{Error: strings.Repeat("x", i), FinishedMs: 1, Template: &storagev1.Template{Queue: "q"}}, false)
+		e := &storagev1.Execution{Template: &storagev1.Template{Queue: "q"}}
+		tally.add(e, fsm.Failure{Error: strings.Repeat("x", i), AtMS: 1, Source: e}, false)
 	}
 	if len(tally.groups) != maxTrackedGroups || len(tally.largest()) != maxListedGroups || tally.count != maxTrackedGroups+1 {
 		t.Errorf("%d groups are tracked and %d listed, with %d dead letters", len(tally.groups), len(tally.largest()), tally.count)

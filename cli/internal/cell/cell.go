@@ -70,6 +70,14 @@ func Duration(d *durationpb.Duration) string {
 	return Rounded(d.AsDuration())
 }
 
+// Between formats the time from start to end, or returns "-" if either is nil.
+func Between(start, end *timestamppb.Timestamp) string {
+	if start == nil || end == nil {
+		return "-"
+	}
+	return Rounded(max(0, end.AsTime().Sub(start.AsTime())))
+}
+
 // Rounded formats a duration rounded to milliseconds, or to microseconds if it is less than a millisecond.
 func Rounded(d time.Duration) string {
 	unit := time.Microsecond

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -48,6 +49,8 @@ type Call struct {
 	MaxStaleness *durationpb.Duration
 	// isWithheld is set once a response has been redacted because the audit log is unavailable.
 	isWithheld atomic.Bool
+	// muted has the codes of the warnings that are not printed.
+	muted sync.Map
 }
 
 // Remote is an action that calls a server. Its command gets the common flags. It runs with relative times resolved, and with a
@@ -94,12 +97,17 @@ func newCall(c *cli.Context, dial connection.Dialer) (*Call, error) {
 		if w.Code == warning.PayloadWithheld {
 			call.isWithheld.Store(true)
 		}
-		printWarning(w)
+		if _, isMuted := call.muted.Load(w.Code); !isMuted {
+			printWarning(w)
+		}
 	}
 	call.Client, err = dial.NewClient(c, server, client.WithTimeout(timeout), client.WithWarningHandler(warn),
 		client.WithLogger(slog.New(&retryNotice{w: print.Err, timeout: timeout})))
 	return call, err
 }
+
+// MuteWarning stops printing the server's warnings with a code, for a command that makes up for what they report.
+func (c *Call) MuteWarning(code string) { c.muted.Store(code, true) }
 
 // WhyHidden gives the reason for the redacted fields in the responses so far.
 func (c *Call) WhyHidden() string {

@@ -7,29 +7,27 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Command declares the dead-letters command.
 func Command() *cmd.Command {
-	selection := slices.Clip(append(deadFilterFlags,
+	taskFlags := []flags.Flag{
 		flags.Bool("all", "Select all dead letters of the tenant"),
 		tasks.RequestIDFlag,
 		flags.String("by", "`NAME` of the requester, for the record").DefaultText("user@host").AllowEmpty().Sets("requested_by"),
-	))
+	}
 	return &cmd.Command{
 		Name: "dead-letters", Usage: "Manage executions that failed permanently",
 		Description: "An execution becomes a dead letter when it fails permanently or runs out of attempts. Use 'carillon executions\n" +
@@ -43,25 +41,28 @@ func Command() *cmd.Command {
 				Name: "list", Usage: "List dead letters",
 				Examples: `# List the dead letters whose error mentions a timeout.
 					carillon dead-letters list --error-contains timeout`,
-				Flags:  append(deadFilterFlags, flags.Limit),
-				Action: cmd.Remote(listDeadLetters),
+				Sections: selection.DeadLetterSections("task queue job group limit"),
+				Flags:    selection.DeadLetterFlags(executions.NewestFirstFlag, flags.Limit),
+				Action:   cmd.Remote(listDeadLetters),
 			},
 			{
-				Name: "groups", Usage: "Count dead letters by error",
-				Description: "Errors that differ only in numbers, IDs and email addresses are one group. Pass a group's ID to the other\n" +
-					"dead-letters commands with --group.",
+				Name: "groups", Usage: "Count dead letters by task and error",
+				Description: "Dead letters are grouped by task, error type and location. If a worker reports no location, errors that differ\n" +
+					"only in numbers, IDs and email addresses are one group. Pass a group's ID to the other commands with --group.\n\n" +
+					"'carillon executions groups' also counts the executions that are still being retried.",
 				Examples: `# See which errors caused the mail queue's dead letters.
 					carillon dead-letters groups --queue mail`,
-				Flags: append(deadFilterFlags,
-					flags.Bool("count-all", "Examine all dead letters instead of at most 20,000"), flags.Limit),
-				Action: cmd.Remote(groupDeadLetters),
+				Sections: selection.DeadLetterSections("task queue since limit"),
+				Flags:    selection.DeadLetterFlags(executions.CountAllFlag, flags.Limit),
+				Action:   cmd.Remote(groupDeadLetters),
 			},
 			{
 				Name: "export", Usage: "Export dead letters with their payloads as JSON lines",
 				Examples: `# Save the mail queue's dead letters to a file.
 			carillon dead-letters export --queue mail > dead.jsonl`,
-				Flags:  deadFilterFlags,
-				Action: cmd.Remote(exportDeadLetters), TimeoutPerRequest: true,
+				Sections: selection.DeadLetterSections("task queue job group"),
+				Flags:    selection.DeadLetterFlags(),
+				Action:   cmd.Remote(exportDeadLetters), TimeoutPerRequest: true,
 			},
 			{
 				Name: "requeue", Usage: "Retry dead letters with a fresh set of attempts", ArgsUsage: "[ID...]",
@@ -76,12 +77,10 @@ func Command() *cmd.Command {
 					carillon dead-letters requeue --job billing --use-current-definition --repeat-step list
 					# Resume an order whose child "ship" failed, and start that child again.
 					carillon dead-letters requeue --job order-42 --forget ship`,
-				Sections: []cmd.Section{
-					{Heading: cmd.Common, Names: "queue job group all"},
-					{Heading: "more filters:", Names: "reason error-contains before sequence-key"},
-					{Heading: "changing what runs:", Names: "to-queue payload payload-file content-type use-current-definition repeat-step forget"},
-				},
-				Flags: append(selection,
+				Sections: selection.DeadLetterSections("task queue job group all", cmd.Section{
+					Heading: "changing what runs:", Names: "to-queue payload payload-file content-type use-current-definition repeat-step forget",
+				}),
+				Flags: selection.DeadLetterFlags(append(taskFlags,
 					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),
 					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").Sets("repeat_steps"),
 					flags.Strings("forget", "Remove the journal entry with this `NAME`, so that its durable step runs again").Sets("forget"),
@@ -89,7 +88,7 @@ func Command() *cmd.Command {
 					flags.String("payload", "Replace the payload with this `TEXT`").AllowEmpty().Sets("payload"),
 					flags.String("payload-file", "Replace the payload with the contents of `FILE`, or - for standard input"),
 					flags.String("content-type", "Replace the payload's media `TYPE`").AllowEmpty().Sets("content_type"),
-				),
+				)...),
 				Action: cmd.Remote(requeueDeadLetters),
 			},
 			{
@@ -98,66 +97,32 @@ func Command() *cmd.Command {
 					"it blocks in its sequence; --dry-run names them.",
 				Examples: `# Delete the dead letters that are more than seven days old.
 					carillon dead-letters purge --before -7d`,
-				Flags:  append(selection, flags.Bool("dry-run", "Count the dead letters and name the jobs that they block, without purging")),
+				Sections: selection.DeadLetterSections("task queue job group before all dry-run"),
+				Flags: selection.DeadLetterFlags(append(taskFlags,
+					flags.Bool("dry-run", "Count the dead letters and name the jobs that they block, without purging"),
+				)...),
 				Action: cmd.Remote(purgeDeadLetters),
 			},
 		},
 	}
 }
 
-// deadFilterFlags are the filters that all dead-letters commands share, so that list shows what purge would delete.
-var deadFilterFlags = []flags.Flag{
-	flags.String("queue", "Select dead letters in this `QUEUE`"),
-	flags.String("job", "Select dead letters of the job with this `ID`"),
-	flags.String("sequence-key", "Select dead letters with this sequence `KEY`").Sets("sequence.key", "sequence_key"),
-	flags.Time("before", "Select executions that became dead letters before this `TIME` (RFC 3339, or an offset such as -7d)").
-		Sets("filter.dead_before", "dead_before"),
-	flags.String("error-contains", "Select dead letters whose error contains `TEXT` (case-sensitive)").
-		Sets("filter.error_contains", "error_contains"),
-	flags.String("reason", "Select by `REASON`: failed, poisoned (too many consecutive lost leases), or restored (from a backup)"),
-	flags.String("group", "Select the group with this `ID`, as shown by 'carillon dead-letters groups'"),
-}
-
-func readDeadFilter(c *cmd.Call) (*carillonv1.DeadLetterFilter, error) {
-	before, err := flags.ReadTime(c.Context, "before")
-	if err != nil {
-		return nil, err
-	}
-	reason, err := flags.ReadEnum[carillonv1.DeadReason](c.Context, "reason")
-	if err != nil {
-		return nil, err
-	}
-	return &carillonv1.DeadLetterFilter{
-		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), DeadBefore: before,
-		ErrorContains: c.String("error-contains"), Reason: reason,
-	}, nil
-}
-
-// deadListing returns a request that lists the dead letters matching f, --group and --sequence-key.
-func deadListing(c *cmd.Call, f *carillonv1.DeadLetterFilter) *carillonv1.ListExecutionsRequest {
-	return &carillonv1.ListExecutionsRequest{
-		State: carillonv1.ExecutionState_EXECUTION_STATE_DEAD, Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(),
-		DeadBefore: f.GetDeadBefore(), ErrorContains: f.GetErrorContains(), DeadReason: f.GetReason(), DeadGroup: c.String("group"),
-		SequenceKey: c.String("sequence-key"),
-	}
-}
-
 func listDeadLetters(ctx context.Context, c *cmd.Call) error {
-	filter, err := readDeadFilter(c)
+	filter, err := selection.ReadDead(c)
 	if err != nil {
 		return err
 	}
-	return executions.List(ctx, c, "deadLetters", deadListing(c, filter))
+	return executions.List(ctx, c, "deadLetters", filter)
 }
 
 // exportDeadLetters writes every matching dead letter, without a limit, so that it can serve as a backup before a purge. The
 // timeout applies to each request.
 func exportDeadLetters(ctx context.Context, c *cmd.Call) error {
-	filter, err := readDeadFilter(c)
+	filter, err := selection.ReadDead(c)
 	if err != nil {
 		return err
 	}
-	req := deadListing(c, filter)
+	req := selection.ListRequests(filter, false)[0] // the filter has one state
 	req.Payloads = true
 	out := bufio.NewWriter(c.App.Writer)
 	for e, err := range c.Client.ListExecutions(ctx, req) {
@@ -187,7 +152,8 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
 		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"), Forget: c.StringSlice("forget"),
 	}
-	req.Filter, req.Group, req.Sequence = selectionOf(c, filter)
+	s := selection.DeadLettersOf(filter)
+	req.Where, req.Filter, req.Group, req.Sequence = s.Where, s.Filter, s.Group, s.Sequence
 	if c.IsSet("payload") || c.IsSet("payload-file") {
 		if req.Payload, err = flags.ReadPayload(c.Context); err != nil {
 			return err
@@ -224,25 +190,18 @@ func purgeDeadLetters(ctx context.Context, c *cmd.Call) error {
 	req := &carillonv1.PurgeDeadLettersRequest{
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context),
 	}
-	req.Filter, req.Group, req.Sequence = selectionOf(c, filter)
+	s := selection.DeadLettersOf(filter)
+	req.Where, req.Filter, req.Group, req.Sequence = s.Where, s.Filter, s.Group, s.Sequence
 	task, err := c.Client.PurgeDeadLetters(ctx, req)
 	return showDeadLetterTask(c, "purged", req.RequestId, task, err)
 }
 
-// deadLetters returns either the IDs given as arguments or the filter built from the flags. Exactly one of them is required, so
-// that selecting everything takes an explicit --all.
-func deadLetters(c *cmd.Call) ([]string, *carillonv1.DeadLetterFilter, error) {
-	filters := []string{"queue", "job", "before", "error-contains", "reason", "group", "sequence-key"}
-	filtered := c.Bool("all") || slices.ContainsFunc(filters, c.IsSet)
-	switch ids := c.Args().Slice(); {
-	case len(ids) > 0 && filtered:
-		return nil, nil, c.Usagef("ids and filters cannot be used together")
-	case len(ids) > 0:
-		return ids, nil, nil
-	case !filtered:
-		return nil, nil, c.Usagef("specify execution ids, a filter or --all")
+// deadLetters returns either the IDs given as arguments or the filter built from the flags.
+func deadLetters(c *cmd.Call) ([]string, *carillonv1.ExecutionFilter, error) {
+	if isBulk, err := selection.IsBulk(c); err != nil || !isBulk {
+		return c.Args().Slice(), nil, err
 	}
-	filter, err := readDeadFilter(c)
+	filter, err := selection.ReadDead(c)
 	return nil, filter, err
 }
 
@@ -264,59 +223,9 @@ func showDeadLetterTask(c *cmd.Call, done, requestID string, task *carillonv1.Ta
 }
 
 func groupDeadLetters(ctx context.Context, c *cmd.Call) error {
-	f, err := readDeadFilter(c)
+	f, err := selection.ReadDead(c)
 	if err != nil {
 		return err
 	}
-	res, err := c.Client.GroupDeadLetters(ctx, deadGrouping(c, f, c.Bool("count-all")))
-	if err != nil {
-		return err
-	}
-	groups := output.Items(res.GetGroups())
-	header := []string{"GROUP", "COUNT", "REASON", "LAST", "QUEUES", "ERROR"}
-	more, err := output.List(c.Print, "groups", groups, c.Int("limit"), header, func(g *carillonv1.DeadLetterGroup) []string {
-		pattern := cell.OrDash(g.GetPattern())
-		if g.GetRedacted() {
-			pattern = "(redacted)"
-		}
-		return []string{
-			cell.OrDash(g.GetId()), fmt.Sprint(g.GetCount()), statename.Of(g.GetReason()),
-			cell.Time(g.GetLastTime()), strings.Join(g.GetQueues(), ","), pattern,
-		}
-	})
-	if err != nil {
-		return err
-	}
-	unlisted := res.GetCount()
-	for _, g := range res.GetGroups() {
-		unlisted -= g.GetCount()
-	}
-	if unlisted > 0 {
-		c.Print.Warnf("%d more dead letters are in groups that are not listed; narrow the filter to see them", unlisted)
-	}
-	if res.GetIncomplete() {
-		c.Print.Warnf("only some of the dead letters were examined, so the counts are lower bounds; use --count-all to examine all of them")
-	}
-	return c.PrintTruncated(more)
-}
-
-// deadGrouping is deadListing for a count by group.
-func deadGrouping(c *cmd.Call, f *carillonv1.DeadLetterFilter, countAll bool) *carillonv1.GroupDeadLettersRequest {
-	return &carillonv1.GroupDeadLettersRequest{
-		Tenant: f.Tenant, Queue: f.Queue, JobId: f.JobId, DeadBefore: f.DeadBefore, ErrorContains: f.ErrorContains, Reason: f.Reason,
-		Group: c.String("group"), SequenceKey: c.String("sequence-key"), CountAll: countAll,
-	}
-}
-
-// selectionOf returns the filter of a requeue or purge, or else the group or the sequence narrowed by that filter.
-func selectionOf(
-	c *cmd.Call, f *carillonv1.DeadLetterFilter,
-) (*carillonv1.DeadLetterFilter, *carillonv1.DeadLetterGroupFilter, *carillonv1.DeadLetterSequenceFilter) {
-	switch {
-	case c.IsSet("sequence-key"):
-		return nil, nil, &carillonv1.DeadLetterSequenceFilter{Key: c.String("sequence-key"), GroupId: c.String("group"), Filter: f}
-	case c.IsSet("group"):
-		return nil, &carillonv1.DeadLetterGroupFilter{Id: c.String("group"), Filter: f}, nil
-	}
-	return f, nil, nil
+	return executions.Groups(ctx, c, f)
 }

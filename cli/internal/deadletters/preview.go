@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
+	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -20,10 +21,12 @@ type purgePreview struct {
 }
 
 // previewPurge only reads, so that no server can mistake it for a purge. It takes either ids or a filter.
-func previewPurge(ctx context.Context, c *cmd.Call, ids []string, filter *carillonv1.DeadLetterFilter) error {
+func previewPurge(ctx context.Context, c *cmd.Call, ids []string, filter *carillonv1.ExecutionFilter) error {
 	var p purgePreview
 	if filter != nil {
-		res, err := c.Client.GroupDeadLetters(ctx, deadGrouping(c, filter, true))
+		req := selection.GroupRequest(filter)
+		req.CountAll = true
+		res, err := c.Client.GroupDeadLetters(ctx, req)
 		if err != nil {
 			return err
 		}

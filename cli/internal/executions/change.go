@@ -5,9 +5,28 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
+
+// bulkFlags returns the flags of a command that changes one execution or many.
+func bulkFlags(what string, own ...flags.Flag) []flags.Flag {
+	return selection.Flags(append(own, tasks.Flags(what)...)...)
+}
+
+// readBulkFilter returns the filter given with bulkFlags, or nil if the command was given an ID.
+func readBulkFilter(c *cmd.Call) (*carillonv1.ExecutionFilter, error) {
+	switch isBulk, err := selection.IsBulk(c); {
+	case err != nil:
+		return nil, err
+	case isBulk:
+		return selection.Read(c)
+	case c.Bool("dry-run") || c.IsSet("request-id"):
+		return nil, c.Usagef("--dry-run and --request-id need a filter or --all instead of an ID")
+	}
+	return nil, nil
+}
 
 func cancelCommand() *cmd.Command {
 	return &cmd.Command{
@@ -20,17 +39,20 @@ func cancelCommand() *cmd.Command {
 			carillon executions cancel "$EXECUTION_ID" --reason 'order withdrawn'
 			# Count a campaign's unfinished executions in the mail queue, then cancel them.
 			carillon executions cancel --queue mail --label campaign=spring --dry-run
-			carillon executions cancel --queue mail --label campaign=spring`,
-		Flags: append([]flags.Flag{
+			carillon executions cancel --queue mail --label campaign=spring
+			# Stop retrying the executions of a group that 'executions groups' has shown.
+			carillon executions cancel --group 6a38060690b5112f`,
+		Sections: selection.Sections("task queue group all dry-run reason"),
+		Flags: bulkFlags("unfinished executions",
 			flags.String("reason", "`TEXT` that records why the execution was cancelled").AllowEmpty(),
 			flags.Bool("skip-cleanup", "Give the handler no time to clean up, and cancel the cleanup steps of a workflow run; needs an ID"),
-		}, tasks.JobFilterFlags("unfinished executions")...),
+		),
 		Action: cmd.Remote(cancelExecution),
 	}
 }
 
 func cancelExecution(ctx context.Context, c *cmd.Call) error {
-	filter, err := tasks.ReadJobFilter(c)
+	filter, err := readBulkFilter(c)
 	if err != nil {
 		return err
 	}
@@ -49,10 +71,9 @@ func cancelExecution(ctx context.Context, c *cmd.Call) error {
 	return Show(c, e)
 }
 
-func cancelExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.JobFilter) error {
-	req := &carillonv1.CancelExecutionsRequest{
-		Filter: filter, RequestId: c.String("request-id"), DryRun: c.Bool("dry-run"), Reason: c.String("reason"),
-	}
+func cancelExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.ExecutionFilter) error {
+	req := selection.CancelRequest(filter, c.Bool("all"))
+	req.RequestId, req.DryRun, req.Reason = c.String("request-id"), c.Bool("dry-run"), c.String("reason")
 	done := tasks.DoneLabel(c, "cancelled")
 	task, err := c.Client.CancelExecutions(ctx, req, tasks.PrintingProgress(c, done))
 	return tasks.ShowResumable(c, done, req.RequestId, task, err)
@@ -60,18 +81,30 @@ func cancelExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.JobFi
 
 func retryCommand() *cmd.Command {
 	return &cmd.Command{
-		Name: "retry", Usage: "Retry an execution now instead of after its backoff or snooze", ArgsUsage: "ID",
-		Description: "The execution keeps its count of attempts, and pauses still apply. One that is already ready or running\n" +
+		Name: "retry", Usage: "Retry an execution now instead of after its backoff or snooze", ArgsUsage: "[ID]",
+		Description: "Select one execution by ID, or many with filter flags or --all.\n\n" +
+			"The execution keeps its count of attempts, and pauses still apply. One that is already ready or running\n" +
 			"is not changed. To retry a dead letter, use 'carillon dead-letters requeue'.\n\n" +
-			"It does not end a durable sleep or wait: the handler runs, and is suspended again.",
+			"It does not end a durable sleep or wait: the handler runs, and is suspended again. Filters leave such\n" +
+			"executions alone.",
 		Examples: `# Retry an execution now; 'executions list --state retrying' prints the IDs.
-			carillon executions retry "$EXECUTION_ID"`,
-		Flags:  []flags.Flag{flags.IdempotencyKey},
-		Action: cmd.Remote(retryExecution),
+			carillon executions retry "$EXECUTION_ID"
+			# After deploying a fix, retry a task's failed executions without waiting for their backoff.
+			carillon executions retry --task send_mail --failing`,
+		Sections: selection.Sections("task queue group all dry-run"),
+		Flags:    bulkFlags("retries", flags.IdempotencyKey),
+		Action:   cmd.Remote(retryExecution),
 	}
 }
 
 func retryExecution(ctx context.Context, c *cmd.Call) error {
+	filter, err := readBulkFilter(c)
+	if err != nil {
+		return err
+	}
+	if filter != nil {
+		return retryExecutions(ctx, c, filter)
+	}
 	e, err := c.Client.RetryExecution(ctx, &carillonv1.RetryExecutionRequest{
 		Id: c.Args().First(), IdempotencyKey: c.String("idempotency-key"),
 	})
@@ -79,4 +112,14 @@ func retryExecution(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	return Show(c, e)
+}
+
+func retryExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.ExecutionFilter) error {
+	if c.IsSet("idempotency-key") {
+		return c.Usagef("--idempotency-key needs the ID of an execution; with a filter, use --request-id")
+	}
+	req := &carillonv1.RetryExecutionsRequest{Where: filter, All: c.Bool("all"), RequestId: c.String("request-id"), DryRun: c.Bool("dry-run")}
+	done := tasks.DoneLabel(c, "retried")
+	task, err := c.Client.RetryExecutions(ctx, req, tasks.PrintingProgress(c, done))
+	return tasks.ShowResumable(c, done, req.RequestId, task, err)
 }

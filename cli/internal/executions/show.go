@@ -1,11 +1,9 @@
 package executions
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -29,7 +27,7 @@ func Show(c *cmd.Call, e *carillonv1.Execution) error {
 	if len(e.GetAttempts()) == 0 {
 		return nil
 	}
-	rows := append([][]string{nil, {"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR"}}, attemptRows(e)...)
+	rows := append([][]string{nil, {"ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "RAN", "ERROR"}}, attemptRows(e)...)
 	if err := c.Print.Table(rows); err != nil {
 		return err
 	}
@@ -123,7 +121,7 @@ func requeueCells(r *carillonv1.Requeue, nominal *timestamppb.Timestamp) []strin
 	if r.GetContentTypeChanged() {
 		notes = append(notes, "content type changed")
 	}
-	return []string{"-", cell.TimeOnDay(nominal, r.GetTime()), "-", "-", "requeued", "-", cell.OrDash(strings.Join(notes, ", "))}
+	return []string{"-", cell.TimeOnDay(nominal, r.GetTime()), "-", "-", "requeued", "-", "-", cell.OrDash(strings.Join(notes, ", "))}
 }
 
 // showErrors prints in full the errors that did not fit in the table. Consecutive identical errors are printed once.
@@ -165,7 +163,8 @@ func executionRows(e *carillonv1.Execution, whyHidden string) [][]string {
 		{"finished", cell.Time(e.GetFinishTime())}, {"worker", e.GetWorker()}, {"lease ends", cell.Time(e.GetDeadline())},
 		{"times out", cell.Time(e.GetAttemptDeadline())}, {"cleanup ends by", cell.Time(e.GetCleanupDeadline())},
 		{"replaced by", e.GetReplacedBy()},
-		{"result", cell.Data(e.GetResult())}, {"error", cell.FirstLine(e.GetError())}, {"progress", cell.Data(e.GetProgress())},
+		{"result", cell.Data(e.GetResult())}, {"error", cell.FirstLine(e.GetError())}, {"error type", e.GetErrorType()},
+		{"error location", e.GetErrorLocation()}, {"progress", cell.Data(e.GetProgress())},
 	})...)
 	if e.GetRedacted() {
 		rows = append(rows, cell.HiddenRow("payload, progress, result and error text", whyHidden))
@@ -200,49 +199,6 @@ func deadReason(e *carillonv1.Execution) string {
 	return statename.Of(e.GetDeadReason())
 }
 
-// HistoryRows returns a job's history as a table with a row for each attempt.
-func HistoryRows(h *carillonv1.GetJobHistoryResponse) [][]string {
-	sorted := slices.SortedStableFunc(slices.Values(h.GetExecutions()), func(a, b *carillonv1.Execution) int {
-		return cmp.Compare(a.GetNominalTime().AsTime().UnixNano(), b.GetNominalTime().AsTime().UnixNano())
-	})
-	clock := cell.LocalColumn{}
-	for _, e := range sorted {
-		clock.See(e.GetNominalTime(), e.GetNominalLocal())
-	}
-	for _, v := range h.GetVerdicts() {
-		clock.See(v.GetFrom(), v.GetFromLocal())
-	}
-	rows := [][]string{append(clock.Header("NOMINAL"), "KIND", "STATE", "ATTEMPT", "STARTED", "LATE", "ENDED", "OUTCOME", "WORKER", "ERROR")}
-	for _, e := range sorted {
-		head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), statename.Of(e.GetKind()),
-			statename.Execution(e))
-		if len(e.GetAttempts()) == 0 {
-			started, ended := "-", "-"
-			if isRun(e) {
-				started, ended = cell.TimeOnDay(e.GetNominalTime(), e.GetStartTime()), cell.TimeOnDay(e.GetNominalTime(), e.GetFinishTime())
-			}
-			rows = append(rows, append(head, "-", started, "-", ended, "-", "-", cell.Error(e.GetError(), e.GetRedacted())))
-			head = make([]string, len(head))
-		}
-		for _, life := range attemptRows(e) {
-			rows = append(rows, append(head, life...))
-			// Later attempts leave the execution's columns blank.
-			head = make([]string, len(head))
-		}
-	}
-	for _, v := range h.GetVerdicts() {
-		rows = append(rows, append(clock.Cells(v.GetFrom(), v.GetFromLocal()), "range", cell.SkipReason(v.GetWhy()),
-			fmt.Sprintf("%d until", v.GetCount()), cell.Time(v.GetTo())))
-	}
-	// A late attempt does not say whether it was redacted, but the executions of the same job do.
-	redacted := slices.ContainsFunc(h.GetExecutions(), (*carillonv1.Execution).GetRedacted)
-	for _, l := range h.GetLateAttempts() {
-		rows = append(rows, append(clock.Cells(l.GetRecordTime(), "-"), "late", "refused", "-", "-", "-", "-",
-			statename.Of(l.GetOutcome()), cell.OrDash(l.GetWorker()), cell.Error(l.GetError(), redacted && l.GetError() == "")))
-	}
-	return rows
-}
-
 // attemptCells formats an attempt as a table row. Times on the same day as the nominal time omit the date.
 func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
 	nominal, late := e.GetNominalTime(), a.GetLateness()
@@ -251,6 +207,7 @@ func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
 	}
 	return []string{
 		fmt.Sprint(a.GetNumber()), cell.TimeOnDay(nominal, a.GetStartTime()), cell.Duration(late), cell.TimeOnDay(nominal, a.GetEndTime()),
-		statename.Of(a.GetOutcome()), cell.OrDash(a.GetWorker()), cell.Error(a.GetError(), e.GetRedacted()),
+		statename.Of(a.GetOutcome()), cell.OrDash(a.GetWorker()), cell.Between(a.GetStartTime(), a.GetEndTime()),
+		errorCell(a, e.GetRedacted()),
 	}
 }

@@ -2,17 +2,64 @@ package jobs
 
 import (
 	"context"
+	"errors"
+	"iter"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
+	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/cli/internal/selection"
+	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
+
+// newestFirstFlag gives JSON the order that tables of a job's past have anyway.
+var newestFirstFlag = flags.Bool("newest-first", "Begin with the latest in JSON too").Sets("newest_first")
+
+func historyCommand() *cmd.Command {
+	return &cmd.Command{
+		Name: "history", Usage: "Show a job's executions, attempts and skipped occurrences", ArgsUsage: "ID",
+		Description: "The table begins with the latest execution. With a filter, it leaves out skipped occurrences.",
+		Examples: `# Show the latest 20 entries of a job's history.
+			carillon jobs history report --limit 20
+			# Show its runs of the last week that are failing.
+			carillon jobs history report --failing --since 7d`,
+		Sections: selection.Sections("state failing since limit"),
+		Flags:    selection.Flags(newestFirstFlag, flags.Limit),
+		Action:   cmd.Read(jobHistory),
+	}
+}
+
+// readInOrder calls read with the order that the output needs. A table falls back to the oldest first if the server is too old.
+func readInOrder[T any](c *cmd.Call, read func(isNewestFirst bool) (T, bool, error)) (all T, more bool, err error) {
+	if c.Print.JSON {
+		return read(c.Bool("newest-first"))
+	}
+	all, more, err = read(true)
+	if !errors.Is(err, client.ErrFailedPrecondition) {
+		return all, more, err
+	}
+	all, more, err = read(false)
+	if more {
+		c.Print.Warnf("the server is too old to list the latest first, so these are the oldest; use --limit 0 to see all")
+	}
+	return all, more, err
+}
 
 // jobHistory prints a job's history as one JSON document or as a table with a row per attempt. The pages are merged in memory,
 // so reading stops once --limit entries have been read.
 func jobHistory(ctx context.Context, c *cmd.Call) error {
-	all, more, err := readHistory(ctx, c)
+	filter, err := selection.Read(c)
+	if err != nil {
+		return err
+	}
+	if selection.IsEmpty(filter) {
+		filter = nil
+	}
+	all, more, err := readInOrder(c, func(isNewestFirst bool) (*carillonv1.GetJobHistoryResponse, bool, error) {
+		return readHistory(ctx, c, filter, isNewestFirst)
+	})
 	if err != nil {
 		return err
 	}
@@ -27,19 +74,24 @@ func jobHistory(ctx context.Context, c *cmd.Call) error {
 
 // printResultHint suggests the command that shows the full result of the most recent execution that has started.
 func printResultHint(c *cmd.Call, h *carillonv1.GetJobHistoryResponse) error {
-	executions := h.GetExecutions()
-	for i := len(executions) - 1; i >= 0 && !c.Print.JSON; i-- {
-		if e := executions[i]; len(e.GetAttempts()) > 0 {
-			return c.Print.Notef("Result: %s", output.Suggest("executions get", e.GetId()))
+	var latest *carillonv1.Execution
+	for _, e := range h.GetExecutions() {
+		if len(e.GetAttempts()) > 0 && (latest == nil || e.GetNominalTime().AsTime().After(latest.GetNominalTime().AsTime())) {
+			latest = e
 		}
 	}
-	return nil
+	if latest == nil || c.Print.JSON {
+		return nil
+	}
+	return c.Print.Notef("Result: %s", output.Suggest("executions get", latest.GetId()))
 }
 
 // maxHistory bounds the number of entries that are held in memory when --limit is 0.
 const maxHistory = 100_000
 
-func readHistory(ctx context.Context, c *cmd.Call) (all *carillonv1.GetJobHistoryResponse, more bool, err error) {
+func readHistory(
+	ctx context.Context, c *cmd.Call, filter *carillonv1.ExecutionFilter, isNewestFirst bool,
+) (all *carillonv1.GetJobHistoryResponse, more bool, err error) {
 	limit := c.Int("limit")
 	if limit <= 0 {
 		limit = maxHistory
@@ -47,8 +99,10 @@ func readHistory(ctx context.Context, c *cmd.Call) (all *carillonv1.GetJobHistor
 	all = &carillonv1.GetJobHistoryResponse{}
 	req := &carillonv1.GetJobHistoryRequest{
 		Id: c.Args().First(), Tenant: c.Tenant, PageSize: int32(min(limit, 1000)), Stale: c.Stale, MaxStaleness: c.MaxStaleness,
+		Where: filter, NewestFirst: isNewestFirst,
 	}
-	for page, err := range c.Client.GetJobHistory(ctx, req) {
+	for {
+		page, err := firstPage(c.Client.GetJobHistory(ctx, req))
 		if err != nil {
 			return nil, false, err
 		}
@@ -56,10 +110,18 @@ func readHistory(ctx context.Context, c *cmd.Call) (all *carillonv1.GetJobHistor
 		all.Verdicts = append(all.Verdicts, page.GetVerdicts()...)
 		all.LateAttempts = append(all.LateAttempts, page.GetLateAttempts()...)
 		n := len(all.GetExecutions()) + len(all.GetVerdicts()) + len(all.GetLateAttempts())
-		if n >= limit && page.GetNextPageToken() != "" {
+		if n >= limit || page.GetNextPageToken() == "" {
 			all.NextPageToken = page.GetNextPageToken()
-			return all, true, nil
+			return all, all.NextPageToken != "", nil
 		}
+		// Pages may be short, so the next one must fit in what is left.
+		req.PageToken, req.PageSize = page.GetNextPageToken(), int32(min(limit-n, 1000))
 	}
-	return all, false, nil
+}
+
+func firstPage[T any](pages iter.Seq2[T, error]) (page T, err error) {
+	for page, err = range pages {
+		break
+	}
+	return page, err
 }

@@ -67,13 +67,7 @@ func Command() *cmd.Command {
 				Action: cmd.Remote(triggerJob),
 			},
 			signalCommand(),
-			{
-				Name: "history", Usage: "Show a job's executions, attempts and skipped occurrences", ArgsUsage: "ID",
-				Examples: `# Show up to 20 entries of a job's history.
-					carillon jobs history report --limit 20`,
-				Flags:  []flags.Flag{flags.Limit},
-				Action: cmd.Read(jobHistory),
-			},
+			historyCommand(),
 			occurrencesCommand(),
 			backfillCommand(),
 			cancelBackfillCommand(),

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
@@ -18,13 +20,15 @@ func occurrencesCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "occurrences", Usage: "Show whether each occurrence in a time range ran, and if not, why", ArgsUsage: "ID",
 		Description: "An occurrence is one scheduled time of a job, and its verdict is what happened to it. By default the list runs\n" +
-			"from the oldest retained occurrence to the next pending one.",
+			"from the oldest retained occurrence to the next pending one. The table begins with the latest, unless the range\n" +
+			"reaches further into the future.",
 		Examples: `# Find out why a job did not run in the last day.
 			carillon jobs occurrences report --from -24h`,
 		Flags: []flags.Flag{
 			flags.Time("from", "Start of the range: a `TIME` in RFC 3339, a date or local time in the job's time zone, or an offset such as -2h"),
 			flags.Time("to", "End of the range: a `TIME` as for --from; a date includes that whole day"),
 			flags.Bool("all-kinds", "Include triggered and backfilled executions"),
+			newestFirstFlag,
 			flags.Limit,
 		},
 		Action: cmd.Read(jobOccurrences),
@@ -43,23 +47,17 @@ func jobOccurrences(ctx context.Context, c *cmd.Call) error {
 	if req.To, req.ToLocal, err = flags.ReadRangeEnd(c.Context, "to"); err != nil {
 		return err
 	}
-	limit := c.Int("limit")
-	if limit <= 0 {
-		limit = maxHistory
-	}
-	all := &carillonv1.ListOccurrencesResponse{}
-	more := false
-	req.PageSize = c.PageSize()
-	for page, err := range c.Client.ListOccurrences(ctx, req) {
-		if err != nil {
-			return err
+	all, more, err := readInOrder(c, func(isNewestFirst bool) (*carillonv1.ListOccurrencesResponse, bool, error) {
+		req.NewestFirst = isNewestFirst
+		all, more, err := readOccurrences(ctx, c, proto.CloneOf(req))
+		if err == nil && isNewestFirst && !c.Bool("newest-first") && looksAhead(all) {
+			req.NewestFirst = false
+			return readOccurrences(ctx, c, req)
 		}
-		all.Occurrences = append(all.Occurrences, page.GetOccurrences()...)
-		all.KnownFrom, all.KnownTo, all.NextPageToken = page.GetKnownFrom(), page.GetKnownTo(), page.GetNextPageToken()
-		if n := len(all.GetOccurrences()); n > limit || n == limit && page.GetNextPageToken() != "" {
-			all.Occurrences, more = all.GetOccurrences()[:limit], true
-			break
-		}
+		return all, more, err
+	})
+	if err != nil {
+		return err
 	}
 	if err := c.Print.Message(all, occurrenceRows(all, executions.NewStates(c))); err != nil {
 		return err
@@ -76,6 +74,39 @@ func jobOccurrences(ctx context.Context, c *cmd.Call) error {
 		}
 	}
 	return c.PrintTruncated(more)
+}
+
+// looksAhead reports whether a list has several occurrences that are still to come. They are easier to read with the next one first.
+func looksAhead(all *carillonv1.ListOccurrencesResponse) bool {
+	waiting := 0
+	for _, o := range all.GetOccurrences() {
+		if o.GetVerdict() == carillonv1.Verdict_VERDICT_WAITING {
+			waiting++
+		}
+	}
+	return waiting > 1
+}
+
+func readOccurrences(
+	ctx context.Context, c *cmd.Call, req *carillonv1.ListOccurrencesRequest,
+) (all *carillonv1.ListOccurrencesResponse, more bool, err error) {
+	limit := c.Int("limit")
+	if limit <= 0 {
+		limit = maxHistory
+	}
+	all, req.PageSize = &carillonv1.ListOccurrencesResponse{}, c.PageSize()
+	for page, err := range c.Client.ListOccurrences(ctx, req) {
+		if err != nil {
+			return nil, false, err
+		}
+		all.Occurrences = append(all.Occurrences, page.GetOccurrences()...)
+		all.KnownFrom, all.KnownTo, all.NextPageToken = page.GetKnownFrom(), page.GetKnownTo(), page.GetNextPageToken()
+		if n := len(all.GetOccurrences()); n > limit || n == limit && page.GetNextPageToken() != "" {
+			all.Occurrences = all.GetOccurrences()[:limit]
+			return all, true, nil
+		}
+	}
+	return all, false, nil
 }
 
 // printCoverage warns about the time ranges for which the list of occurrences may be incomplete.

@@ -18,16 +18,22 @@ import (
 // RequestIDFlag names a task, so that it can be resumed.
 var RequestIDFlag = flags.String("request-id", "`ID` of the task; repeat the command with the same ID to see its progress (default: random)").Sets("request_id")
 
-// JobFilterFlags returns the flags with which a command selects many jobs or executions instead of one ID.
-func JobFilterFlags(what string) []flags.Flag {
+// Flags returns the flags that accompany the filters of a task.
+func Flags(what string) []flags.Flag {
 	return []flags.Flag{
-		flags.String("queue", "Select the "+what+" in this `QUEUE`"),
-		flags.Labels("Select by this label of the job: `KEY=VALUE`, or KEY for any value; repeatable"),
-		flags.String("prefix", "Select by this `PREFIX` of the job's ID"),
 		flags.Bool("all", "Select all "+what+" of the tenant").Sets("filter.all"),
 		flags.Bool("dry-run", "Only count the "+what+" that the filter selects"),
 		RequestIDFlag,
 	}
+}
+
+// JobFilterFlags returns the flags with which a command selects many jobs instead of one ID.
+func JobFilterFlags(what string) []flags.Flag {
+	return append([]flags.Flag{
+		flags.String("queue", "Select the "+what+" in this `QUEUE`"),
+		flags.Labels("Select by this label of the job: `KEY=VALUE`, or KEY for any value; repeatable"),
+		flags.String("prefix", "Select by this `PREFIX` of the job's ID"),
+	}, Flags(what)...)
 }
 
 // ReadJobFilter returns the filter given with JobFilterFlags, or nil if the command was given an ID. Exactly one of them is
@@ -84,12 +90,14 @@ func isAmbiguous(c *cmd.Call, err error) bool {
 	return code == exit.Unavailable || code == exit.Interrupted
 }
 
-// resumeHint names the flags that repeat the same request. It includes the resolved value of --before, because a relative time
+// resumeHint names the flags that repeat the same request. It includes the resolved values of --since and --before, because a relative time
 // would resolve differently on the next run.
 func resumeHint(c *cmd.Call, requestID string) string {
 	flags := output.ShellWords("--request-id", requestID)
-	if c.IsSet("before") {
-		flags += " " + output.ShellWords("--before", c.String("before"))
+	for _, name := range []string{"since", "before"} {
+		if c.IsSet(name) {
+			flags += " " + output.ShellWords("--"+name, c.String(name))
+		}
 	}
 	return "the task may still be running on the server: repeat the command with " + flags + " to see its progress and finish it safely"
 }

@@ -99,7 +99,11 @@ func readNewestOccurrences(r rows.Reader, q OccurrenceQuery, j *storagev1.Job, c
 			skipsEarlierRanges: fromMS > q.FromMS,
 		}
 		c.readRows(c.groups())
+		if q.ToMS == 0 { // only the next pending occurrence is wanted, wherever the period ends
+			c.q.ToMS = 0
+		}
 		c.ofJob(out)
+		c.items = slices.DeleteFunc(c.items, func(o listedOccurrence) bool { return toMS != 0 && o.FromMS > toMS })
 		return c.cut()
 	}
 	items, next := readNewest(read, q.FromMS, q.ToMS, q.NowMS, cursor, limit)

@@ -122,7 +122,7 @@ func occurrenceOrder(nominalMS int64, char byte, discriminator string) []byte {
 	return append(append(keys.AppendTime(nil, nominalMS), char), discriminator...)
 }
 
-// orderOf returns the sort key of a row. tail is the rest of its key after the discriminator.
+// orderOf returns the sort key of a row. tail distinguishes the rows that have the same identity.
 func (c *occurrenceLister) orderOf(id *keys.Identity, char byte, tail []byte) []byte {
 	order := occurrenceOrder(id.NominalMS, char, id.Discriminator)
 	if c.isHistory {
@@ -281,14 +281,14 @@ func (c *occurrenceLister) group(g rowGroup, most int) {
 		id := keys.Identity{Tenant: c.q.Tenant, JobID: c.q.JobID, Incarnation: g.incarnation}
 		id.NominalMS, id.Discriminator = k.Time(), k.Name()
 		id.Kind, _ = keys.CharKind(g.char)
-		var fencing []byte
-		if g.char == keys.CharLate {
-			fencing = binary.BigEndian.AppendUint64(nil, k.U64())
+		var tail []byte
+		if g.char == keys.CharLate { // a repeated report can be stored in several buckets
+			tail = append(binary.BigEndian.AppendUint64(nil, k.U64()), g.prefix...)
 		}
 		if !k.End() {
 			panic(keys.Corrupt(key))
 		}
-		order := c.orderOf(&id, g.char, fencing)
+		order := c.orderOf(&id, g.char, tail)
 		if bytes.Compare(order, c.cursor) < 0 {
 			return true
 		}

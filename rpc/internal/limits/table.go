@@ -99,6 +99,8 @@ var Table = []Section{
 		{"result", "`succeeded.result`", "256 KiB", "", "`invalid_argument`, and the attempt is recorded as failed; the SDKs, `work` and `relay` truncate it instead"},
 		{"progress", "`progress`", "16 KiB", "", ""},
 		{"error", "`failed.error`", "4,096 bytes of UTF-8", "", "truncated; invalid UTF-8 is replaced"},
+		{"error_type", "`failed.error_type`", "256 bytes of UTF-8", "", "truncated"},
+		{"error_location", "`failed.error_location`", "512 bytes of UTF-8", "", "the end is kept"},
 		{"log_line", "`logs.text`", "4,096 bytes of UTF-8", "", "truncated; the SDKs continue a long line in the next one"},
 		{"logs", "`logs`, the lines of an attempt", "the first 16 KiB and the last 48 KiB, counting 32 bytes more for each line, of the first four and the last four attempts that logged", "", "the rest is removed, and `omitted_before` or `attempts_omitted` is set"},
 	}},
@@ -124,6 +126,8 @@ var Table = []Section{
 	{"Queries", []Limit{
 		{"page_size", "`page_size`", "1 to 1,000", "100", ""},
 		{"search", "`search`", "256 bytes of text", "", ""},
+		{"state_filters", "`where.state`", "16 states", "", ""},
+		{"task_filter", "`where.task`, `where.handler`", "4,096 bytes of text", "", ""},
 		{"label_filters", "`label`", "16 filters; a pause rule needs at least 1 and cannot repeat a key", "", ""},
 		{"staleness", "`max_staleness`", "1 ms to 24 h", "no limit with `stale`, and otherwise an up-to-date read", ""},
 		{"throughput_window", "GetThroughput's `window`", "1 minute to 24 hours", "15 minutes", ""},
@@ -143,7 +147,7 @@ var Table = []Section{
 		{"task_names", "the names in the figures per task", "250 combinations of name and queue per shard and hour, for each tenant's handlers, commands and jobs; 2,000 of each kind in one list", "", "the rest are summed as `(other)`"},
 		{"task_rows", "the work for one call of ListTaskFigures or GetTaskFigures", "2,000,000 rows and 8 MiB of uncounted events, divided among the shards", "", "`period.gaps` names what may be missing"},
 		{"load_work", "the work for one GetUpcomingLoad call", "about 700,000 rows or 300 ms; a node runs one call at a time and keeps 16 counts", "", "the response is an estimate, which the next call improves; `resource_exhausted` after waiting 10 s for other calls"},
-		{"dead_groups", "GroupDeadLetters", "20,000 dead letters or 32 MiB divided among the shards, unless `count_all` is set; the 100 largest of 1,000 groups are listed, each with 10 queues; a node runs one call with `count_all` at a time", "", "`incomplete` is set; dead letters of other groups are only in `count`; `resource_exhausted` after waiting 10 s for other calls"},
+		{"dead_groups", "GroupDeadLetters", "20,000 dead letters or 32 MiB divided among the shards, and with `where` as many unfinished executions, unless `count_all` is set; the 100 largest of 1,000 groups are listed, each with 10 queues and 10 tasks; a node runs one call with `count_all` at a time", "", "`incomplete` is set; dead letters of other groups are only in `count`; `resource_exhausted` after waiting 10 s for other calls"},
 	}},
 	{"Requests", []Limit{
 		{"batch_items", "a batch's `items`", "1 to 10,000", "", ""},

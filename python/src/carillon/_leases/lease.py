@@ -109,7 +109,7 @@ class Lease:
         """The API's Failed, once the task has failed or timed out, even if the job is released instead."""
         self._queue: str = granted.get("queue", "")
         self._attempt: int = granted.get("attempt", 1)
-        self._is_last = granted.get("atMostOnce") or self._attempt - granted.get("uncountedAttempts", 0) >= granted.get("maxAttempts", 1)
+        self._is_last: bool = self.at_most_once or attempts_left <= 0
         self._sends_origin = granted.get("level", 0) >= _ORIGIN_LEVEL
 
     def __str__(self) -> str:
@@ -158,7 +158,7 @@ class Lease:
 
     def may_be_dead(self) -> bool:
         """Is for an outcome that the server has rejected, as it does if it has already ended the attempt at its timeout."""
-        return self.reason == "timeout" and bool(self._is_last)
+        return self.reason == "timeout" and self._is_last
 
     def dead_letter(self) -> tuple[Message, dict[str, str]]:
         """Returns the API's Failed and the tags for Sentry, given that the job has become a dead letter."""

@@ -189,7 +189,10 @@ var plantings = []planting{
 		j.NextMs = bound.MaxInstantMS
 		return j.Parked
 	})},
-	{"a recurring job without its index entry", RuleJob, without(KindExtended, func(key, _ []byte) bool { return !keys.IsJournal(key) })},
+	{"a recurring job without its index entry", RuleJob, without(KindExtended, func(key, _ []byte) bool {
+		return key[1] == keys.ExtendedRecurring
+	})},
+	{"undecodable figures", RuleRow, added(FiguresPrefix(1), []byte{0xff})},
 	{"a head without its phase row", RuleRow, without(KindPhase, anyRow)},
 	{"a phase row without its head", RuleRow, without(KindJob, func(key, value []byte) bool {
 		_, j := rows.PeekJob(key, value)

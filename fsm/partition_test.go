@@ -121,6 +121,9 @@ func (c *testCluster) restore(t *testing.T, targets int, control ...*storagev1.T
 		if n := uint64(now) * 1000; meta.Fencing != n || meta.Incarnation != n || meta.History != n || meta.Quarantine.GetRestoredMs() != now {
 			t.Fatalf("restored at %d with %v", now, meta)
 		}
+		if meta.FiguresOffset != meta.EventOffset || meta.FiguresMissingToMs != now {
+			t.Fatalf("the figures do not begin at the restore: %v", meta)
+		}
 		meta.Quarantine = nil
 		s.Set(MetaKey(), rows.MustEncode(meta.MarshalVT()))
 		r := &recorder{
@@ -162,6 +165,7 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 					j.LiveMs[i] = max(j.LiveMs[i], -1)
 				}
 				all[string(key)] += string(rows.MustEncode(j.MarshalVT()))
+			case keys.IsFigures(key): // they are dropped with the events
 			case strings.IndexByte("brhdxapkqfvyz", key[0]) >= 0, bytes.HasPrefix(key, []byte("wbackfill~")), bytes.HasPrefix(key, []byte("wresume~")),
 				key[0] == KindTimer && kind != TimerLeaseEnd && kind != TimerPauseEnd:
 				all[string(key)] += "=" + string(value)

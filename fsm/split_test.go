@@ -138,7 +138,7 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 	parent := &storagev1.Meta{
 		Split: firstSplit(), Seal: &storagev1.Seal{Term: 9, AtMs: 9}, Released: &storagev1.Quarantine{UntilMs: 5, Executions: 5},
 		LeaderStore: "s", ZoneVersion: "a", ZoneTarget: "b", SkippedBy: []uint64{1}, Deferral: &storagev1.Deferral{ClockMs: 7},
-		RecurringIndexed: true, RecurringIndexCursor: JobKey("t", "a"), ReadyReorderCursor: []byte{KindReady},
+		RecurringIndexed: true, RecurringIndexCursor: JobKey("t", "a"), ReadyReorderCursor: []byte{KindReady}, FiguresCursor: []byte("a"),
 	}
 	fields := parent.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
@@ -167,7 +167,7 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 		case isIn("leader_term leader_since_ms leader_store split seal cancelled_heir birth quarantine"):
 			wantHeir, wantOther = born, born
 		case isIn("skipped_by fork_fencing released"), strings.HasPrefix(name, "event_"), strings.HasSuffix(name, "_total"),
-			rows.GaugeNamed(parent, name) != nil:
+			strings.HasPrefix(name, "figures_"), rows.GaugeNamed(parent, name) != nil:
 			wantOther = forked
 		default:
 			t.Errorf("the test does not know how to divide %s", name)

@@ -10,14 +10,23 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// nextFigures returns the command that stores the next part of a shard's figures, or nil.
-func nextFigures(rows fsm.Reader) *storagev1.Command {
-	if batch := taskfigures.ReadBatch(rows); batch != nil {
-		if put, _ := batch.Next(rows); put != nil {
-			return &storagev1.Command{PutFigures: put}
-		}
+// storeFigures proposes the next part of the shard's figures, if there is one.
+func (l *leadership) storeFigures(propose func(*storagev1.Command)) {
+	rows := l.n.rows(l.shard)
+	batch := taskfigures.ReadBatch(rows)
+	if batch == nil {
+		return
 	}
-	return nil
+	put, _ := batch.Next(rows)
+	if put != nil && rows.Err() == nil {
+		// Other entries are applied while a real node counts.
+		l.n.after(l.n.c.between(millisecond, 300*millisecond), func() { propose(&storagev1.Command{PutFigures: put}) })
+	}
+}
+
+// isOutdatedFigures reports whether figures were refused because another command has moved the shard's position.
+func isOutdatedFigures(cmd *storagev1.Command, r fsm.Result) bool {
+	return cmd.PutFigures != nil && r.Refusal.Code == fsm.FailedPrecondition
 }
 
 // oneShard is a cluster that has only the given rows.

@@ -128,8 +128,8 @@ func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error
 	l.n.poke()
 }
 
-// propose proposes one of the leader's own commands. Only commands about time zone data may be rejected, unless the shard is
-// sealed. If the node restarts in the meantime, the outcome is unknown.
+// propose proposes one of the leader's own commands. Only commands about time zone data and outdated figures may be rejected, unless the
+// shard is sealed. If the node restarts in the meantime, the outcome is unknown.
 func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
 	n.submit(replica.Proposal{Shard: shard, Command: cmd}, done)
 }
@@ -143,7 +143,7 @@ func (n *node) submit(p replica.Proposal, done func(fsm.Result, error)) {
 			return
 		}
 		n.c.checks.acknowledged(n, shard, cmd, r, err)
-		if err == nil && r.Refusal != nil && !isSealed(r) && cmd.SetZoneVersion == nil {
+		if err == nil && r.Refusal != nil && !isSealed(r) && cmd.SetZoneVersion == nil && !isOutdatedFigures(cmd, r) {
 			n.c.fail("shard %d: %s had its command %v refused: %s", shard, n.name, cmd, r.Refusal.Message)
 		}
 		done(r, err)

@@ -64,9 +64,8 @@ func (l *leadership) maintain() {
 	if !l.quarantined && fsm.HousekeepDue(rows, l.n.clockMS(), eventsMaxAgeMS) {
 		propose(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: uint32(c.between(1, 500)), EventsMaxAgeMs: eventsMaxAgeMS}})
 	}
-	if figures := nextFigures(rows); figures != nil && !l.quarantined {
-		// Other entries, possibly of another leader, are applied while a real node counts.
-		l.n.after(c.between(millisecond, 300*millisecond), func() { propose(figures) })
+	if !l.quarantined && !c.cfg.Quiet { // the figures are at risk only from faults
+		l.storeFigures(propose)
 	}
 	if usage := fsm.UsageBefore(rows, always); len(usage.GetItems()) > 0 {
 		// Other entries are applied while a real node counts.

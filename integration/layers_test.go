@@ -31,7 +31,8 @@ var importBans = []struct{ from, to, except string }{
 
 // importLimits name all that some packages may import directly from a part of the module.
 var importLimits = []struct{ from, within, only string }{
-	{"fsm/...", "...", "fsm/... internal/{idhash,jobheader,truncate} proto/carillon/storage/v1"},
+	{"fsm/...", "...", "fsm/... internal/{idhash,jobheader,taskname,truncate} proto/carillon/storage/v1"},
+	{"internal/taskname", "...", "internal/truncate"},
 	{"wheel cron internal/{idhash,jobheader,truncate} node/clock", "...", ""},
 	{"store", "...", "fsm"},
 	{"node/dispatch/internal/{timers,tick,fair,permits,tally}", "node/dispatch/...", "node/dispatch/internal/timing"},

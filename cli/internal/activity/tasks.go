@@ -161,7 +161,9 @@ func warnOfGaps(c *cmd.Call, period *carillonv1.TaskPeriod) {
 	}
 }
 
-func problemName(p *carillonv1.TaskProblem) string { return strings.ToUpper(statename.Of(p.GetKind())) }
+func problemName(p *carillonv1.TaskProblem) string {
+	return strings.ToUpper(strings.ReplaceAll(statename.Of(p.GetKind()), "-", " "))
+}
 
 // failureCell formats the number of failed, timed-out and lost runs with their rate.
 func failureCell(f *carillonv1.RunFigures) string {

@@ -12,11 +12,11 @@ type endedAttempt struct {
 	dueMS     int64
 }
 
-// NoteAttemptEnded lets the next event of e carry what the figures per task need to know of an attempt, which must not have been appended
-// to e's yet. The type of that event then says what became of the execution.
-func (l *Log) NoteAttemptEnded(e *storagev1.Execution, at *storagev1.Attempt) {
+// NoteAttemptEnded lets the next event of e carry what the figures per task need to know of an attempt. The type of that event then says
+// what became of the execution.
+func (l *Log) NoteAttemptEnded(e *storagev1.Execution, at *storagev1.Attempt, dueMS int64) {
 	if l.Tx.Meta.Level >= bound.FiguresLevel && at.Outcome != storagev1.Outcome_OUTCOME_RELEASED {
-		l.ended = endedAttempt{e, at, rows.DueMS(e)}
+		l.ended = endedAttempt{e, at, dueMS}
 	}
 }
 

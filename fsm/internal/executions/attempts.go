@@ -162,7 +162,7 @@ func (tr *Tracker) leaseEnd(e *storagev1.Execution) int64 {
 func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 	tr.Tx.Meta.LostTotal++
 	tr.Events.Emit(storagev1.EventType_EVENT_TYPE_LOST, e)
-	at := tr.Record(e, storagev1.Outcome_OUTCOME_LOST, "", 0)
+	at := tr.endAttempt(e, storagev1.Outcome_OUTCOME_LOST, "", 0)
 	cancelled, delay := e.CancelRequested, spec.LastChanceDelay(e)
 	tr.Executions.DropLease(e)
 	switch {
@@ -189,6 +189,14 @@ func (tr *Tracker) lose(e *storagev1.Execution, d *Matcher) {
 	}
 }
 
+// endAttempt is Record for an attempt that ran here, and so counts in the figures per task. The lease in a backup does not.
+func (tr *Tracker) endAttempt(e *storagev1.Execution, outcome storagev1.Outcome, message string, digest uint64) *storagev1.Attempt {
+	dueMS := rows.DueMS(e)
+	at := tr.Record(e, outcome, message, digest)
+	tr.Events.NoteAttemptEnded(e, at, dueMS)
+	return at
+}
+
 // Record appends how e's delivery ended, and clears its attempt deadline. The
 // first and last attempts are kept; the total is exact.
 func (tr *Tracker) Record(e *storagev1.Execution, outcome storagev1.Outcome, message string, digest uint64) *storagev1.Attempt {
@@ -196,7 +204,6 @@ func (tr *Tracker) Record(e *storagev1.Execution, outcome storagev1.Outcome, mes
 		Number: e.Attempt, Fencing: e.Fencing, Worker: e.Worker, StartedMs: e.LeasedMs, EndedMs: tr.Tx.Meta.ClockMs,
 		Outcome: outcome, Error: message, Digest: digest,
 	}
-	tr.Events.NoteAttemptEnded(e, at)
 	if len(e.Attempts) >= bound.MaxKeptAttempts {
 		e.Attempts = append(e.Attempts[:bound.MaxKeptAttempts/2], e.Attempts[bound.MaxKeptAttempts/2+1:]...)
 	}
@@ -277,7 +284,7 @@ func (tr *Tracker) attemptEnd(e *storagev1.Execution) (atMS int64, timedOut bool
 func (tr *Tracker) timeOut(e *storagev1.Execution) {
 	message := timeoutError(e, "")
 	tr.countTimeout(e)
-	at := tr.Record(e, storagev1.Outcome_OUTCOME_TIMED_OUT, message, 0)
+	at := tr.endAttempt(e, storagev1.Outcome_OUTCOME_TIMED_OUT, message, 0)
 	cancelled := e.CancelRequested
 	tr.Executions.DropLease(e)
 	if cancelled {

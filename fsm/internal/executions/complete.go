@@ -81,7 +81,7 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 		}
 	}
 	tr.noteSteps(e, c, outcome)
-	at := tr.Record(e, outcome, message, digest)
+	at := tr.endAttempt(e, outcome, message, digest)
 	tr.noteErrorSource(at, c)
 	if outcome == storagev1.Outcome_OUTCOME_RELEASED {
 		tr.Events.Emit(storagev1.EventType_EVENT_TYPE_RELEASED, e)
@@ -146,7 +146,7 @@ func (tr *Tracker) completeCancelled(e *storagev1.Execution, c *storagev1.Comple
 	if c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED {
 		outcome = storagev1.Outcome_OUTCOME_LATE
 	}
-	tr.Record(e, outcome, bound.Clip(c.Error), digest).State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
+	tr.endAttempt(e, outcome, bound.Clip(c.Error), digest).State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED
 	tr.Executions.DropLease(e)
 	tr.Executions.PutEnded(e, storagev1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	if outcome == storagev1.Outcome_OUTCOME_LATE {

@@ -130,9 +130,9 @@ func TestAJournalShowsPoliciesFailuresAndTheCancellation(t *testing.T) {
 
 	s.must("executions", "cancel", id)
 	s.Advance(time.Second)
-	s.expectLines("executions journal "+id, `- cancellation done - - \S+ \S+ \S+Z - - -`,
+	s.expectLines("executions journal "+id, `- cancellation done - - \S+ \S+ \S+Z interrupted ship - -`,
 		"refund run failed 1 of 4 .* not retryable; .*account closed")
-	s.prints("", "jobs explain order-42", exit.OK, "cancelled: .*ran to its end", `step-failed: .*"refund"`)
+	s.prints("", "jobs explain order-42", exit.OK, `cancelled: .*ran to its end.*interrupted the durable call "ship"`, `step-failed: .*"refund"`)
 }
 
 func TestARequeueForgetsACancelledChild(t *testing.T) {

@@ -115,7 +115,7 @@ func (r *recorder) stepOutcome(e *storagev1.Execution) *storagev1.Command {
 	failure := func(attempt uint32) *storagev1.JournalWrite { return durableFailure("ship", attempt, r.oneIn(3)) }
 	return pick(r,
 		writesUnder(e, failure(1)), writesUnder(e, failure(1), failure(2)), writesUnder(e, failure(1), durableRun("ship", "sent")),
-		writesUnder(e, durableFinish("settle", "approved", "first", "ship")),
+		writesUnder(e, durableFinish("settle", "approved", "first", "ship"), &storagev1.JournalWrite{Interrupted: []string{"ship"}}),
 		reportCommand(failedStepReport(e, "ship")), reportCommand(suspension))
 }
 

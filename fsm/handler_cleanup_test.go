@@ -247,13 +247,38 @@ func TestACleanupThatHasRecordedNothingGetsOnlyThePolicysAttempts(t *testing.T) 
 	r.expectEnd(ExecutionID(e), "cancelled", unfinishedCleanup)
 }
 
-func TestTheCancellationFitsIntoAFullJournal(t *testing.T) {
+func TestTheCancellationAndItsInterruptionFitIntoAFullJournal(t *testing.T) {
 	r, e := startOrder(t, withCleanupTimeout)
 	for names := range slices.Chunk(entryNames("step", bound.MaxJournalEntries), bound.MaxBatch) {
 		r.writeEach(e, names, func(name string) *storagev1.JournalWrite { return durableRun(name, "") })
 	}
 	r.cancelByID(ExecutionID(e))
-	r.expectCancellation(e)
+	r.write(e, &storagev1.JournalWrite{Interrupted: entryNames("call", bound.MaxJournalEntries)}, "done")
+	if entry := r.expectCancellation(e); len(entry.Interrupted) != bound.MaxJournalEntries || entry.FinishOrder != entry.Position+1 {
+		t.Errorf("the entry is %.200v", entry)
+	}
+}
+
+func TestAChildThatIsStartedBeforeTheHandlerLearnsOfItsCancellationIsCancelled(t *testing.T) {
+	r, e := chargedOrder(t)
+	r.cancelByID(ExecutionID(e))
+	r.write(e, durableChild("ship"), "pending")
+	r.write(e, &storagev1.JournalWrite{Interrupted: []string{"ship"}}, "done")
+	r.write(e, durableChild("refund"), "pending")
+	if children := r.leaseChildren(); len(children) != 1 || children["refund"] == nil {
+		t.Errorf("the children that run are %v", children)
+	}
+}
+
+func TestACleanupOfAnInterruptedFirstStepIsRetriedBeyondThePolicy(t *testing.T) {
+	r, e := startOrder(t, func(c *storagev1.CreateJob) {
+		c.Template.CleanupTimeoutMs, c.Template.Retry = bound.DayMS, &storagev1.RetryPolicy{MaxAttempts: 1}
+	})
+	r.cancelByID(ExecutionID(e))
+	r.write(e, &storagev1.JournalWrite{Interrupted: []string{"charge"}}, "done")
+	r.report(e, "failed", 0)
+	r.now += bound.HourMS
+	r.leaseCleanup()
 }
 
 func TestABulkCancelCountsACleanupOnceAndLetsItRun(t *testing.T) {

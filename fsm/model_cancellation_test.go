@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"fmt"
+
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -14,6 +16,8 @@ type modelCleanup struct {
 	// lease is the one during which it began, or nil. The children from before order are cancelled.
 	lease *modelLease
 	order uint64
+	// interrupted has the names of the first interruption.
+	interrupted []string
 }
 
 func (m *modelTest) isOverdue(e *modelExecution) bool {
@@ -39,6 +43,24 @@ func (m *modelTest) cancelGently(e *modelExecution) {
 	}
 }
 
+// interrupt records which calls a cancellation interrupts. Only the first such write counts.
+func (m *modelTest) interrupt(e *modelExecution) {
+	names := []string{fmt.Sprint("call ", e.attempt)}
+	w := &storagev1.JournalWrite{ExecutionId: e.id.String(), Fencing: e.lease.fencing, Interrupted: names}
+	cmd := &storagev1.Command{JournalWrites: &storagev1.JournalWrites{Items: []*storagev1.JournalWrite{w}}}
+	if m.journalOf(e).isLost {
+		m.expect(FailedPrecondition, cmd)
+		return
+	}
+	stored := m.must(cmd).Items[0].Entry.Interrupted
+	if e.cleanup.interrupted == nil {
+		e.cleanup.interrupted, e.cleanup.order = names, m.next()
+		m.noteProgress(e)
+		m.reached["interruption"]++
+	}
+	expectEqual(m, "interrupted call", stored[0], e.cleanup.interrupted[0])
+}
+
 func (m *modelTest) forceCancel(e *modelExecution) {
 	m.must(&storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: e.id.String(), Hint: m.hint(e), SkipCleanup: true}})
 	e.stop()
@@ -50,7 +72,7 @@ func (m *modelTest) forceCancel(e *modelExecution) {
 // retryCleanup is retry for an execution that is cleaning up.
 func (m *modelTest) retryCleanup(e *modelExecution, delay int64) {
 	isSpent := e.attempt-e.base >= e.lease.maxAttempts
-	if isSpent && len(m.journalOf(e).entries) == 1 || e.maxLost > 0 && e.lost >= e.maxLost {
+	if isSpent && len(m.journalOf(e).entries) == 1 && e.cleanup.interrupted == nil || e.maxLost > 0 && e.lost >= e.maxLost {
 		e.state = "cancelled"
 		return
 	}

@@ -36,7 +36,7 @@ func TestModelOfDurableSteps(t *testing.T) {
 		"suspended", "gathering", "wait already over", "replay done", "replay timed_out",
 		"call pending", "call failed", "call done", "finished together", "rival finished", "failed step forgotten",
 		"child done", "child failed", "child cancelled", "orphan", "forgotten", "child rejoined",
-		"cleanup of leased", "cleanup of retrying", "cleanup retried", "cleanup overdue", "cleanup skipped",
+		"cleanup of leased", "cleanup of retrying", "cleanup retried", "cleanup overdue", "cleanup skipped", "interruption",
 	} {
 		if isWholeRun && reached[situation] == 0 {
 			t.Errorf("the model never reached %q", situation)
@@ -151,6 +151,9 @@ func (m *modelTest) runHandler(e *modelExecution) {
 	}
 	if e.state != "leased" {
 		return
+	}
+	if e.cleanup != nil {
+		m.interrupt(e)
 	}
 	for range 1 + m.intN(3) {
 		m.record(e)

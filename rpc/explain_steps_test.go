@@ -123,12 +123,26 @@ func TestACleanupIsExplainedWithoutTheCallsThatItInterrupted(t *testing.T) {
 		id := lease.ExecutionId
 		s.recordEntries(lease, failedCall("ship", 1, ""), `"name":"ok","wait":{"signals":["ok"]}`)
 		must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id}))
-		shows(t, s.explainedAs("CLEANING_UP RUNNING"), "may clean up until 2026-01-01T01:00:00Z. <carillon executions cancel --skip-cleanup "+id)
+		shows(t, s.explainedAs("CLEANING_UP RUNNING STEP_RETRY"), "until 2026-01-01T01:00:00Z. <carillon executions cancel --skip-cleanup "+id)
+		s.recordEntries(lease, `"interruption":{"names":["ship","ok","unlock"]}`)
+		shows(t, s.explainedAs("CLEANING_UP RUNNING"), `interrupted the durable calls "ok", "ship", "unlock", which`)
+		s.recordEntries(lease, `"name":"unlock","run":{}`)
 		if isForced {
 			must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id, SkipCleanup: true}))
 			shows(t, s.explainedAs("RUNNING"), "has been asked to stop")
 		}
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
-		shows(t, s.explainedAs("CANCELLED"), outcome)
+		shows(t, s.explainedAs("CANCELLED"), outcome, `interrupted the durable calls "ok", "ship", which the handler has not completed`)
 	}
+}
+
+func TestACompensationThatOutlastsTheCleanupIsNamed(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	lease := s.claimOne(&carillonv1.JobSpec{Id: "j", CleanupTimeout: durationpb.New(time.Hour)})
+	s.recordEntries(lease, failedCall("refund", 1, ""))
+	must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"refund"}}))
+	must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))
+	s.b.pass(time.Hour.Milliseconds())
+	s.claimAll()
+	shows(t, s.explainedAs("CANCELLED"), `did not finish cleaning up. It was still retrying the step "refund".`)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -206,5 +207,28 @@ func TestAClusterAtLevel4RefusesFailuresAndIgnoresHints(t *testing.T) {
 	must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"a"}, ReceivedOrder: new(uint32(1))}))
 	if next := s.claimAll()[0]; next.ReceivedOrder != nil || outcomesOf(s.loadEntries(next).Entries) != "a:1" {
 		t.Errorf("the next lease is %v", next)
+	}
+}
+
+func TestAnInterruptionIsRecordedOnceAndItsMistakesAreNamed(t *testing.T) {
+	naming := func(n int) string { return `"interruption":{"names":["` + strings.Join(numberedTexts("%0128d", n), `","`) + `"]}` }
+	s := newJobScene(t, fsm.MaxLevel)
+	lease := s.claimOne(&carillonv1.JobSpec{CleanupTimeout: durationpb.New(time.Hour)})
+	shows(t, s.recordEntries(lease, naming(1))[0].Error.GetMessage(), "the journal has no cancellation")
+	must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: lease.ExecutionId}))
+	for item, want := range map[string]string{
+		`"interruption":{}`: "is required", naming(0): "has an empty name", naming(limits.MaxInterruptedNames + 1): "at most 2000",
+		`"name":"x",` + naming(1): "must be empty",
+	} {
+		shows(t, s.recordEntries(lease, item)[0].Error.GetMessage(), want)
+	}
+	results := s.recordEntries(lease, naming(limits.MaxInterruptedNames), naming(1))
+	for i, entry := range []*carillonv1.JournalEntry{results[0].Entry, results[1].Entry, s.loadEntries(lease).Entries[0]} {
+		if len(entry.GetInterrupted()) != limits.MaxInterruptedNames || entry.Position != 1 || entry.FinishOrder != 2 {
+			t.Errorf("entry %d is %.200v", i, entry)
+		}
+	}
+	if results[0].Duplicate || !results[1].Duplicate || len(results[1].Status.Cancellation.Interrupted) > 0 {
+		t.Errorf("the results are %.200v", results)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -92,54 +93,150 @@ func finishing(repeats *int, call func(context.Context) error) func(context.Cont
 	}
 }
 
-func TestACompensationThatReturnedTheCancellationCanBeMadeAgain(t *testing.T) {
-	for _, test := range []struct{ cancelledIn, name string }{
-		{"ship", "refund"}, {"refund", "refund"}, {"delay", "refund"}, {"delay", "x" + strings.Repeat("é", 63) + "y"},
-	} {
-		t.Run(fmt.Sprint(test.cancelledIn, len(test.name)), func(t *testing.T) {
+// failing returns a function that notes its calls, and fails in the first few.
+func (f *fixture) failing(name string, failures int, before func()) func(context.Context) (int, error) {
+	return func(context.Context) (int, error) {
+		f.note(name)
+		before()
+		failures--
+		if failures >= 0 {
+			return 0, io.EOF
+		}
+		return 0, nil
+	}
+}
+
+func TestACancellationDoesNotInterruptTheCompensationsForAFailure(t *testing.T) {
+	for _, cancelledIn := range []string{"ship", "refund", "a delay"} {
+		t.Run(cancelledIn, func(t *testing.T) {
 			f := startWith(t, client.Job{CleanupTimeout: day})
 			f.config.Middleware = []client.Middleware{clienttest.ForceReplays(t)}
-			var keys []string
-			ship := func(context.Context) (int, error) {
-				if test.cancelledIn == "ship" {
-					f.cancel()
+			cancelIn := func(step string) func() {
+				return func() {
+					if step == cancelledIn {
+						f.cancel()
+					}
 				}
-				return 0, client.NonRetryable(io.EOF)
 			}
-			refund := func(ctx context.Context) (int, error) {
-				keys = append(keys, durable.Key(ctx))
-				if len(keys) > 1 {
-					return 0, nil
-				}
-				if test.cancelledIn == "refund" {
-					f.cancel()
-				}
-				return 0, io.EOF
-			}
+			ship, refund := f.failing("ship", 1, cancelIn("ship")), f.failing("refund", 1, cancelIn("refund"))
 			f.work(func(ctx context.Context) error {
-				policy, repeats := durable.Policy{InitialBackoff: time.Hour}, 0
-				_, err := durable.RunWith(ctx, "ship", policy, ship)
-				if !errors.As(err, new(*durable.StepError)) {
-					return err
-				}
-				compensate := func(ctx context.Context) error { return errorOf(durable.RunWith(ctx, test.name, policy, refund)) }
-				if err := finishing(&repeats, compensate)(ctx); err != nil {
-					return err
-				}
-				return f.step(ctx, fmt.Sprint("repeats ", repeats)) // a replay that counted otherwise would add a step
+				return durable.Parallel(ctx, awaitReply, func(ctx context.Context) error {
+					_, err := durable.RunWith(ctx, "ship", durable.Policy{MaxAttempts: 1}, ship)
+					if !isStepError(err) {
+						return err
+					}
+					if _, err := durable.RunWith(ctx, "refund", durable.Policy{InitialBackoff: time.Hour}, refund); err != nil {
+						return err
+					}
+					return f.step(ctx, "release")
+				})
 			})
 			f.Advance(time.Minute)
-			if test.cancelledIn == "delay" {
-				f.cancel()
-			}
+			cancelIn("a delay")()
 			f.Advance(3 * time.Hour)
-			f.expectEvents("repeats 1")
+			f.expectEvents("ship", "refund", "refund", "release")
 			f.expectState("parent", "CANCELLED")
-			if len(keys) != 2 || keys[0] != keys[1] {
-				t.Errorf("the refund had the keys %q, want the same one twice", keys)
-			}
 		})
 	}
+}
+
+func TestACancellationDoesNotInterruptTheCompensationForAFailedChild(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	f.work(func(ctx context.Context) error {
+		child, err := durable.Start(ctx, "child", square, -1, client.Job{})
+		if err == nil {
+			_, err = child.Result(ctx)
+		}
+		if errors.As(err, new(*durable.ChildError)) {
+			return errors.Join(errorOf(durable.Run(ctx, "refund", f.failing("refund", 0, f.cancel))), f.step(ctx, "release"))
+		}
+		return err
+	})
+	f.Advance(time.Hour)
+	f.expectEvents("refund", "release")
+}
+
+func TestAnInterruptedStepIsNamed(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	f.work(func(ctx context.Context) (err error) {
+		defer func() { err = f.step(ctx, "unlock") }()
+		return errorOf(durable.Run(ctx, "work", f.failing("work", 0, f.cancel)))
+	})
+	f.Advance(time.Hour)
+	explained, err := f.Client().ExplainJob(t.Context(), &carillonv1.ExplainJobRequest{Id: "parent"})
+	f.must(explained, err)
+	attempts := f.expectState("parent", "CANCELLED").GetAttempts()
+	for _, text := range []string{explained.GetExplanations()[0].GetMessage(), attempts[0].GetError()} {
+		if !strings.Contains(text, `"unlock"`) {
+			t.Errorf("%q does not name the step", text)
+		}
+	}
+}
+
+func TestAnInterruptedRetryCanBeContinued(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	f.config.Middleware = []client.Middleware{clienttest.ForceReplays(t)}
+	unlock := f.failing("unlock", 1, func() {})
+	f.work(func(ctx context.Context) error {
+		repeats := 0
+		step := func(ctx context.Context) error {
+			return errorOf(durable.RunWith(ctx, "unlock", durable.Policy{InitialBackoff: time.Hour}, unlock))
+		}
+		if err := finishing(&repeats, step)(ctx); err != nil {
+			return err
+		}
+		return f.step(ctx, fmt.Sprint("repeats ", repeats)) // a replay that counted otherwise would add a step
+	})
+	f.Advance(time.Minute)
+	f.cancel()
+	f.Advance(3 * time.Hour)
+	f.expectEvents("unlock", "unlock", "repeats 1")
+}
+
+// undoing runs a step of its own if a call returns the cancellation.
+func (f *fixture) undoing(name string, call func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		err := call(ctx)
+		if errors.Is(err, durable.ErrCancelled) {
+			return errors.Join(f.step(ctx, "undo "+name), err)
+		}
+		return err
+	}
+}
+
+func TestASlowBranchOfAReplayStillReceivesItsCancellation(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	var attempts atomic.Int32
+	f.work(func(ctx context.Context) error {
+		attempt, isUndone := attempts.Add(1), make(chan struct{})
+		_, _ = durable.Run(ctx, "charge", f.failing("charge", 0, f.cancel))
+		_ = durable.Parallel(ctx, func(ctx context.Context) error {
+			defer close(isUndone)
+			return f.undoing("pack", func(ctx context.Context) error { return f.step(ctx, "pack") })(ctx)
+		}, func(ctx context.Context) error {
+			if attempt > 1 {
+				<-isUndone
+			}
+			return f.step(ctx, "ship")
+		})
+		return durable.Sleep(ctx, "pause", time.Hour)
+	})
+	f.Advance(3 * time.Hour)
+	f.expectEvents("charge", "undo pack")
+	f.expectState("parent", "CANCELLED")
+}
+
+func TestARenamedStepReceivesTheCancellationOfItsPredecessor(t *testing.T) {
+	f := startWith(t, client.Job{CleanupTimeout: day})
+	var attempts atomic.Int32
+	f.work(func(ctx context.Context) error {
+		name := fmt.Sprint("ship ", attempts.Add(1))
+		_, _ = durable.Run(ctx, "charge", f.failing("charge", 0, f.cancel))
+		_ = f.undoing("ship", func(ctx context.Context) error { return f.step(ctx, name) })(ctx)
+		return durable.Sleep(ctx, "pause", time.Hour)
+	})
+	f.Advance(3 * time.Hour)
+	f.expectEvents("charge", "undo ship")
 }
 
 func TestASleepThatReturnedTheCancellationCanBeContinued(t *testing.T) {

@@ -66,11 +66,13 @@ import (
 var ErrSuspended = journal.ErrSuspended
 
 // ErrCancelled means that the execution was cancelled, and that its job has a
-// [client.Job.CleanupTimeout]. Every sleep, wait and retry delay that is pending returns it, or
-// else the next call does, once. Later calls work as usual, so the handler can undo its work and
-// then return the error. The execution ends as cancelled whatever the handler returns.
+// [client.Job.CleanupTimeout]. The functions that are running finish first. Then every call that
+// is waiting, or that would begin new work, returns an error that matches it. This happens once,
+// and at the same calls in every replay. Later calls work as usual, also under the same names, so
+// the handler can undo its work. The execution ends as cancelled whatever the handler returns.
 //
-// The call that returned it can be made again under the same name, as a compensation should be.
+// Once the handler has received the failure of a step or a child, its further steps may be
+// compensations, so they never return it.
 var ErrCancelled = journal.ErrCancelled
 
 // Sleep returns [ErrSuspended] until d has passed on the server's clock, counted from the first

@@ -18,12 +18,13 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-const generatedHandlers = 24
+// Fewer handlers are cancelled, because each needs a trial for every pair of points.
+const generatedHandlers, cancelledHandlers = 24, 6
 
 // A statement is a generated piece of a handler.
 type statement struct {
 	kind, name string
-	// size is a step's duration in 100 µs, and that of anything else in hours.
+	// size is a step's duration in requests to the server, and that of anything else in hours.
 	size int
 	body []statement
 }
@@ -45,40 +46,67 @@ func generate(random *rand.Rand, name string, depth int) statement {
 	return s
 }
 
-// A trial is one execution of a generated handler.
+// A trial is one execution of a generated handler. Its points are the ends of its functions and the releases of its new outcomes.
 type trial struct {
-	t       *testing.T
+	f       *fixture
 	id      string
 	program statement
-	// replayAt is the number of the new outcome before which a replay is forced: 0 for none, and -1 for all.
-	replayAt int32
-	outcomes atomic.Int32
+	// crashAt and cancelAt are numbers of points, or 0. If crashAt is -1, a replay is forced before every outcome.
+	crashAt, cancelAt int32
+	points            atomic.Int32
+	executionID       atomic.Value
+	// hasCrashed is set if the current attempt has lost the outcome of a function.
+	hasCrashed atomic.Bool
 
 	mu sync.Mutex
 	// seen has the outcomes that the handler has received, over all its attempts. The current attempt has received the first n.
 	seen []string
 	n    int
-	// isSuspended is set once a call of the current attempt has returned ErrSuspended.
-	isSuspended bool
-	// calls counts the calls of each step's function.
-	calls map[string]int
+	// isSuspended is set once a call of the current attempt has returned ErrSuspended, and hasSeenFailure once a step has failed.
+	isSuspended, hasSeenFailure bool
+	// calls counts the calls of each step's function, and interrupted has the calls that have returned ErrCancelled.
+	calls       map[string]int
+	interrupted map[string]bool
 }
 
-func (tr *trial) handle(ctx context.Context) error {
+// reachPoint reports whether the attempt must end.
+func (tr *trial) reachPoint() bool {
+	point := tr.points.Add(1)
+	if point == tr.cancelAt {
+		req := &carillonv1.CancelExecutionRequest{Id: tr.executionID.Load().(string)}
+		if _, err := tr.f.Client().CancelExecution(tr.f.t.Context(), req); err != nil {
+			tr.f.t.Errorf("%s: %v", tr.id, err)
+		}
+	}
+	return point == tr.crashAt
+}
+
+func (tr *trial) handle(ctx context.Context, e *client.Execution) error {
 	tr.mu.Lock()
-	tr.n, tr.isSuspended = 0, false
+	tr.n, tr.isSuspended, tr.hasSeenFailure = 0, false, false
 	tr.mu.Unlock()
-	ctx.Value(journal.ScopeKey{}).(journal.Scope).Attempt().ForceReplays(func() bool {
-		return tr.outcomes.Add(1) == tr.replayAt || tr.replayAt < 0
-	})
+	tr.executionID.Store(e.ID)
+	tr.hasCrashed.Store(false)
+	ctx.Value(journal.ScopeKey{}).(journal.Scope).Attempt().ForceReplays(func() bool { return tr.reachPoint() || tr.crashAt < 0 })
 	err := tr.run(ctx, tr.program)
-	if tr.n < len(tr.seen) {
-		tr.t.Errorf("%s: a replay ended after %q of %q", tr.id, tr.seen[:tr.n], tr.seen)
+	if tr.n < len(tr.seen) && !tr.hasCrashed.Load() {
+		tr.f.t.Errorf("%s: a replay ended after %q of %q", tr.id, tr.seen[:tr.n], tr.seen)
 	}
 	if isStepError(err) {
 		return nil
 	}
 	return err
+}
+
+func (tr *trial) step(ctx context.Context, s statement, policy durable.Policy) (int32, error) {
+	tr.mu.Lock()
+	mayCompensate := tr.hasSeenFailure
+	tr.mu.Unlock()
+	value, err := durable.RunWith(ctx, s.name, policy, tr.function(s))
+	if mayCompensate && errors.Is(err, durable.ErrCancelled) {
+		tr.f.t.Errorf("%s: %s was interrupted after a failure", tr.id, s.name)
+	}
+	return value, err
 }
 
 func (tr *trial) run(ctx context.Context, s statement) error {
@@ -90,7 +118,7 @@ func (tr *trial) run(ctx context.Context, s statement) error {
 	var err error
 	switch hours := time.Duration(s.size) * time.Hour; s.kind {
 	case "step", "failing step":
-		value, err = durable.RunWith(ctx, s.name, durable.Policy{MaxAttempts: 2, InitialBackoff: hours - 1}, tr.function(s))
+		value, err = tr.step(ctx, s, durable.Policy{MaxAttempts: 2, InitialBackoff: hours - 1})
 	case "sleep":
 		err = durable.Sleep(ctx, s.name, hours)
 	case "wait":
@@ -106,7 +134,7 @@ func (tr *trial) run(ctx context.Context, s statement) error {
 	case "race":
 		value, err = durable.Race(ctx, s.name, branches...)
 	case "try":
-		if err = branches[0](ctx); isStepError(err) {
+		if err = branches[0](ctx); isStepError(err) || errors.Is(err, durable.ErrCancelled) {
 			err = branches[1](ctx)
 		}
 		return err
@@ -124,7 +152,18 @@ func (tr *trial) run(ctx context.Context, s statement) error {
 // function returns a step's function, which has a different result every time.
 func (tr *trial) function(s statement) func(context.Context) (int32, error) {
 	return func(ctx context.Context) (int32, error) {
-		time.Sleep(time.Duration(s.size) * 100 * time.Microsecond)
+		tr.mu.Lock()
+		if tr.interrupted[s.name] {
+			tr.f.t.Errorf("%s: the interrupted step %s ran", tr.id, s.name)
+		}
+		tr.mu.Unlock()
+		for range 2 * s.size {
+			tr.f.Now()
+		}
+		if tr.reachPoint() && ctx.Err() == nil {
+			tr.hasCrashed.Store(true)
+			return 0, client.SnoozeFor(time.Second) // which ends the attempt, and records nothing
+		}
 		tr.mu.Lock()
 		defer tr.mu.Unlock()
 		limit, err := 1, error(nil)
@@ -132,7 +171,7 @@ func (tr *trial) function(s statement) func(context.Context) (int32, error) {
 			limit, err = 2, io.EOF
 		}
 		if tr.calls[s.name] == limit {
-			tr.t.Errorf("%s: the recorded step %s ran again", tr.id, s.name)
+			tr.f.t.Errorf("%s: the recorded step %s ran again", tr.id, s.name)
 		}
 		if err == nil || ctx.Err() == nil { // a failure after a lost race is not recorded
 			tr.calls[s.name]++
@@ -146,33 +185,37 @@ func (tr *trial) receive(name string, value any, err error) error {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	outcome := fmt.Sprint(name, "=", value, " ", err)
+	tr.hasSeenFailure = tr.hasSeenFailure || isStepError(err)
+	tr.interrupted[name] = tr.interrupted[name] || errors.Is(err, durable.ErrCancelled)
 	switch {
+	case tr.hasCrashed.Load():
 	case errors.Is(err, durable.ErrSuspended):
 		tr.isSuspended = true
 	case errors.Is(err, context.Canceled):
 	case tr.isSuspended:
-		tr.t.Errorf("%s: a branch was suspended although %s could continue", tr.id, name)
+		tr.f.t.Errorf("%s: a branch was suspended although %s could continue", tr.id, name)
 	case tr.n == len(tr.seen):
 		tr.seen = append(tr.seen, outcome)
 		tr.n++
 	case tr.seen[tr.n] == outcome:
 		tr.n++
 	default:
-		tr.t.Errorf("%s: a replay received %q after %q, instead of %q", tr.id, outcome, tr.seen[:tr.n], tr.seen[tr.n])
+		tr.f.t.Errorf("%s: a replay received %q after %q, instead of %q", tr.id, outcome, tr.seen[:tr.n], tr.seen[tr.n])
 	}
 	return err
 }
 
 // runTrials runs the trials at once. Each gets its signal after 90 minutes.
 func (f *fixture) runTrials(trials []*trial) {
-	f.config.Concurrency = 4
+	f.config.Concurrency = 8
 	handlers := map[string]client.Handler{"": func(ctx context.Context, e *client.Execution) ([]byte, error) {
-		return nil, trials[slices.IndexFunc(trials, func(tr *trial) bool { return tr.id == e.JobID })].handle(ctx)
+		return nil, trials[slices.IndexFunc(trials, func(tr *trial) bool { return tr.id == e.JobID })].handle(ctx, e)
 	}}
 	square.Register(handlers, func(_ context.Context, _ *client.Execution, n int) (int, error) { return n * n, nil })
 	for _, tr := range trials {
-		tr.t, tr.calls = f.t, map[string]int{}
-		f.must(f.Client().Create(f.t.Context(), client.Job{ID: tr.id, Retention: 30 * day, Retry: &client.RetryPolicy{MaxAttempts: 1}}))
+		tr.f, tr.calls, tr.interrupted = f, map[string]int{}, map[string]bool{}
+		job := client.Job{ID: tr.id, Retention: 30 * day, CleanupTimeout: 30 * day, Retry: &client.RetryPolicy{MaxAttempts: 1}}
+		f.must(f.Client().Create(f.t.Context(), job))
 	}
 	defer f.Work(f.config, client.Mux(handlers))()
 	f.Advance(90 * time.Minute)
@@ -184,26 +227,57 @@ func (f *fixture) runTrials(trials []*trial) {
 	}
 	f.Advance(10 * day)
 	for _, tr := range trials {
-		f.expectState(tr.id, "SUCCEEDED")
+		if tr.cancelAt > 0 && tr.cancelAt <= tr.points.Load() {
+			f.expectState(tr.id, "CANCELLED")
+		} else {
+			f.expectState(tr.id, "SUCCEEDED")
+		}
 	}
 }
 
-// Each handler runs undisturbed, then with a replay before each of its outcomes in turn, and with a replay before all of them.
+// withCrashes repeats trials with a crash at each point from their cancellation on, and with a replay before every outcome.
+func withCrashes(trials []*trial) (crashing []*trial) {
+	for _, tr := range trials {
+		for at := int32(-1); at <= tr.points.Load(); at = max(at+1, tr.cancelAt, 1) {
+			crashing = append(crashing, &trial{id: fmt.Sprint(tr.id, "-crash-", at), program: tr.program, cancelAt: tr.cancelAt, crashAt: at})
+		}
+	}
+	return crashing
+}
+
 func TestGeneratedHandlersReplayAsTheyFirstRan(t *testing.T) {
 	f := startWith(t, client.Job{Queue: "unused"})
-	var undisturbed, disturbed []*trial
+	var undisturbed []*trial
 	for seed := range uint64(generatedHandlers) {
 		program := generate(rand.New(rand.NewPCG(seed, 0)), "s", 2+int(seed%4/3))
 		undisturbed = append(undisturbed, &trial{id: fmt.Sprint("seed-", seed), program: program})
 	}
 	f.runTrials(undisturbed)
+	f.runTrials(withCrashes(undisturbed))
+}
+
+func TestGeneratedHandlersAreCancelledAtTheSameCallsAfterACrash(t *testing.T) {
+	f := startWith(t, client.Job{Queue: "unused"})
+	var undisturbed []*trial
+	for seed := range uint64(cancelledHandlers) {
+		random := rand.New(rand.NewPCG(seed, 1))
+		branch := func(name string, firstSize int) statement {
+			first := statement{kind: "step", name: name + " first", size: firstSize}
+			body := statement{kind: "sequence", body: []statement{first, generate(random, name, 1)}}
+			return statement{kind: "try", body: []statement{body, generate(random, name+" undo", 0)}}
+		}
+		program := statement{kind: "all", name: "s", body: []statement{branch("slow", 4), branch("fast", 0)}}
+		undisturbed = append(undisturbed, &trial{id: fmt.Sprint("seed-", seed), program: program})
+	}
+	f.runTrials(undisturbed)
 	for _, tr := range undisturbed {
-		for at := int32(-1); at <= tr.outcomes.Load(); at++ {
-			if at != 0 {
-				disturbed = append(disturbed, &trial{id: fmt.Sprint(tr.id, "-replay-", at), program: tr.program, replayAt: at})
-			}
+		var cancelled []*trial
+		for at := int32(1); at <= tr.points.Load(); at++ {
+			cancelled = append(cancelled, &trial{id: fmt.Sprint(tr.id, "-cancel-", at), program: tr.program, cancelAt: at})
+		}
+		f.runTrials(cancelled)
+		for batch := range slices.Chunk(withCrashes(cancelled), 100) {
+			f.runTrials(batch)
 		}
 	}
-	f.runTrials(disturbed)
-	t.Logf("%d executions", len(undisturbed)+len(disturbed))
 }

@@ -142,11 +142,16 @@ func TestARaceKeepsAWinnerThatMadeNoDurableCall(t *testing.T) {
 	f := start(t)
 	var attempts atomic.Int32
 	f.work(func(ctx context.Context) error {
-		attempt := attempts.Add(1)
+		attempt, fastHasEnded := attempts.Add(1), make(chan struct{})
 		ordinary := func(fastIn int32) func(context.Context) error {
-			return func(context.Context) error {
-				if attempt != fastIn {
-					time.Sleep(50 * time.Millisecond)
+			return func(ctx context.Context) error {
+				switch attempt {
+				case fastIn:
+					close(fastHasEnded)
+				case 1:
+					<-ctx.Done()
+				default:
+					<-fastHasEnded
 				}
 				return nil
 			}
@@ -162,10 +167,21 @@ func TestARaceKeepsAWinnerThatMadeNoDurableCall(t *testing.T) {
 
 func TestABranchInOrdinaryCodeStillAsksBeforeTheSuspension(t *testing.T) {
 	f := start(t)
-	f.work(func(ctx context.Context) error {
-		answered := make(chan error)
-		go func() { answered <- awaitReply(ctx) }()
-		time.Sleep(50 * time.Millisecond)
+	f.config.Linger = -1
+	isIdle, noteIdle := context.WithCancel(t.Context())
+	defer noteIdle()
+	f.workThrough(func(method string) error {
+		if method == "AwaitJournal" {
+			noteIdle()
+		}
+		return nil
+	}, func(ctx context.Context) error {
+		answered := make(chan error, 1)
+		go func() {
+			defer noteIdle()
+			answered <- awaitReply(ctx)
+		}()
+		<-isIdle.Done()
 		return errors.Join(f.step(ctx, "ask"), <-answered)
 	})
 	f.Advance(time.Hour)
@@ -282,7 +298,7 @@ func TestAWorkerWhoseLeaseMayHaveEndedStartsNoStep(t *testing.T) {
 			}, func(ctx context.Context) error {
 				attempt := attempts.Add(1)
 				if attempt == 1 {
-					time.Sleep(f.config.Lease)
+					time.Sleep(f.config.Lease) // the worker goes by its own clock, and nothing announces the lease's end
 					close(frozen)
 				}
 				return f.step(ctx, fmt.Sprint("attempt ", attempt))

@@ -123,7 +123,7 @@ func (d *orderDrill) react(b booking) (succeeds bool) {
 	d.follow(b.Order, moment(b.Action))
 	if plan.signalAt == whenTimerEnds && b.Action == "charge" && calls == 1 {
 		d.lateSignals.Go(func() {
-			time.Sleep(time.Duration(plan.approvalSeconds)*time.Second - time.Second/2 + rand.N(time.Second))
+			d.awaitTimer(b.Order, rand.N(time.Second)-time.Second/2)
 			d.answer(b.Order)
 		})
 	}
@@ -131,6 +131,23 @@ func (d *orderDrill) react(b booking) (succeeds bool) {
 		return len(d.bookings.of(effect{b.Order, "refund"})) > 0
 	}
 	return calls > plan.failures[b.Action]
+}
+
+// awaitTimer returns at the recorded end of an order's approval period, plus an offset. Its requests may fail during a fault.
+func (d *orderDrill) awaitTimer(id string, offset time.Duration) {
+	var timer *carillonv1.JournalEntry
+	await(d.t, "the timer of "+id+" ends", func() bool {
+		if timer != nil {
+			return time.Since(timer.GetDeadline().AsTime()) >= offset
+		}
+		job, _ := d.client.GetJob(d.t.Context(), &carillonv1.GetJobRequest{Id: id})
+		for entry := range d.client.GetJournal(d.t.Context(), &carillonv1.GetJournalRequest{Id: job.GetLastRun().GetExecutionId()}) {
+			if entry.GetName() == "approval period" {
+				timer = entry
+			}
+		}
+		return false
+	})
 }
 
 // follow does what an order's plan has for a moment.

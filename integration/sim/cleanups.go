@@ -33,6 +33,8 @@ func (w *crew) planCancellation(item *storagev1.CreateJob) {
 // cleanupStages is stages for a handler that has been cancelled.
 func (w *crew) cleanupStages() [][]*storagev1.JournalWrite {
 	return [][]*storagev1.JournalWrite{{
+		{Interrupted: []string{approvalSignal}},
+	}, {
 		{Name: "refund", Kind: storagev1.JournalKind_JOURNAL_KIND_RUN, Value: []byte("refunded")},
 		{Name: "refunding", Kind: storagev1.JournalKind_JOURNAL_KIND_SLEEP, HasDelay: true, DelayMs: w.c.between(0, 1500)},
 	}}

@@ -73,7 +73,9 @@ func mayAwait(e *v1.Execution, entry *v1.JournalEntry) bool {
 func newJournalRow(r *request, e *v1.Execution, entry, cancellation *v1.JournalEntry) journalRow {
 	isUnfinished := e.State < v1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 	isPending := entry.State == v1.JournalState_JOURNAL_STATE_PENDING
-	isInterrupted := isPending && entry.ChildJobId == "" && entry.Position < cancellation.GetPosition()
+	// A step can outlast the cancellation, because it may be a compensation.
+	mayContinue := statename.IsRetryingStep(entry) && !slices.Contains(cancellation.GetInterrupted(), entry.Name)
+	isInterrupted := isPending && entry.ChildJobId == "" && entry.Position < cancellation.GetFinishOrder() && !mayContinue
 	row := journalRow{
 		JournalEntry: entry, Title: jobtitle.Line(entry.Name), Noun: cmp.Or(entryNouns[entry.Kind], formatEnum(entry.Kind)),
 		Status: badgeOfWord(statename.EntryState(entry)), Facts: entryFacts(entry),
@@ -92,7 +94,7 @@ func newJournalRow(r *request, e *v1.Execution, entry, cancellation *v1.JournalE
 	}
 	row.setTimes(r.now)
 	if isInterrupted {
-		row.end = cancellation.CreateTime.AsTime()
+		row.end = cancellation.FinishTime.AsTime()
 	}
 	row.setOutcome(r, e)
 	return row

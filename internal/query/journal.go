@@ -96,7 +96,7 @@ func FirstJournalPage(entries []*storagev1.JournalEntry) []*storagev1.JournalEnt
 
 // isNewOutcome implements Journal.HasNewOutcomes for one entry.
 func isNewOutcome(entry *storagev1.JournalEntry) bool {
-	return entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION ||
+	return isCancellation(entry) ||
 		entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN && entry.State != storagev1.JournalState_JOURNAL_STATE_DONE
 }
 

@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -25,6 +26,8 @@ type JournalSummary struct {
 	UnreceivedSignals []string
 	// Pending has the entries that have not finished, except those that a cancellation has interrupted.
 	Pending []*storagev1.JournalEntry
+	// Interrupted names the calls that a cancellation has interrupted, except those that the handler has completed since.
+	Interrupted []string
 	// FailedSteps has the functions whose failure is recorded.
 	FailedSteps []*storagev1.JournalEntry
 	// LastOutcome is the highest finish order of an entry other than a signal.
@@ -52,8 +55,8 @@ func (s *Situation) readJournals(r fsm.Reader) {
 }
 
 func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
-	received := map[string]bool{}
-	for _, entry := range fsm.ReadJournal(r, e) {
+	received, entries := map[string]bool{}, fsm.ReadJournal(r, e)
+	for _, entry := range entries {
 		hasFailed := entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED || entry.State == storagev1.JournalState_JOURNAL_STATE_CANCELLED
 		if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL {
 			s.UnreceivedSignals = append(s.UnreceivedSignals, entry.Name)
@@ -61,8 +64,6 @@ func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
 		}
 		s.LastOutcome = max(s.LastOutcome, entry.FinishOrder)
 		switch {
-		case entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION:
-			s.Pending = nil
 		case entry.State == storagev1.JournalState_JOURNAL_STATE_PENDING:
 			s.Pending = append(s.Pending, entry)
 		case hasFailed && entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN:
@@ -80,7 +81,35 @@ func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
 		}
 	}
 	s.UnreceivedSignals = slices.DeleteFunc(s.UnreceivedSignals, func(name string) bool { return received[name] })
+	if i := slices.IndexFunc(entries, isCancellation); i >= 0 {
+		s.applyCancellation(entries[i], entries)
+	}
 	return s
+}
+
+func isCancellation(entry *storagev1.JournalEntry) bool {
+	return entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION
+}
+
+func (s *JournalSummary) applyCancellation(cancellation *storagev1.JournalEntry, entries []*storagev1.JournalEntry) {
+	isInterrupted := map[string]bool{}
+	for _, name := range cancellation.Interrupted {
+		isInterrupted[name] = true
+	}
+	s.Pending = slices.DeleteFunc(s.Pending, func(entry *storagev1.JournalEntry) bool {
+		mayContinue := entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN && !isInterrupted[entry.Name]
+		return entry.Position < cancellation.FinishOrder && !mayContinue
+	})
+	for _, entry := range entries {
+		completedAt := entry.FinishOrder
+		if entry.ChildJobId != "" { // a child that was started earlier ends by being cancelled
+			completedAt = entry.Position
+		}
+		if entry.Kind != storagev1.JournalKind_JOURNAL_KIND_SIGNAL && completedAt > cancellation.FinishOrder {
+			delete(isInterrupted, entry.Name)
+		}
+	}
+	s.Interrupted = slices.Sorted(maps.Keys(isInterrupted))
 }
 
 // FindReportedChild returns one of the executions that is a child and has already reported an outcome to its parent, or nil. It skips

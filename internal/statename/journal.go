@@ -105,8 +105,8 @@ func EntryError(entry *v1.JournalEntry) string {
 	return entry.ErrorType + ": " + entry.Error
 }
 
-// EntryDetail says what a wait is for or what ended it, who sent a signal, or that a step timed out or failed before its last attempt.
-// It is empty for other journal entries.
+// EntryDetail says what a wait is for or what ended it, who sent a signal, which calls a cancellation interrupted, or that a step timed
+// out or failed before its last attempt. It is empty for other journal entries.
 func EntryDetail(entry *v1.JournalEntry) string {
 	switch {
 	case entry.ReceivedSignal != "":
@@ -115,6 +115,11 @@ func EntryDetail(entry *v1.JournalEntry) string {
 		return "child " + jobtitle.Line(entry.FinishedChild) + " ended first"
 	case entry.Kind == v1.JournalKind_JOURNAL_KIND_WAIT:
 		return "for " + strings.Join(append(named("signal", entry.Signals), named("child", entry.Children)...), " or ")
+	case len(entry.Interrupted) > maxListedNames:
+		listed := jobtitle.Line(strings.Join(entry.Interrupted[:maxListedNames], ", "))
+		return fmt.Sprintf("interrupted %s and %d more", listed, len(entry.Interrupted)-maxListedNames)
+	case len(entry.Interrupted) > 0:
+		return "interrupted " + jobtitle.Line(strings.Join(entry.Interrupted, ", "))
 	case entry.SentBy != "":
 		return "sent by " + jobtitle.Line(entry.SentBy)
 	case entry.TimedOut:

@@ -1,9 +1,10 @@
-"""Runs generated tasks undisturbed, and with a replay or a crash at each point. Every replay must see what the earlier attempts saw."""
+"""Runs generated tasks undisturbed, and with a replay, a crash or a cancellation at each point. Replays must see the same."""
 
 import asyncio
 import itertools
 import random
 from collections import Counter, defaultdict
+from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from carillon import current
 from carillon._durable.store import ServerStore
 
 SEEDS = range(16)
+CANCELLED_SEEDS = range(4)
 HOUR = 3600
 Node = tuple[Any, ...]
 
@@ -54,7 +56,7 @@ class Interpreter:
             case ("try", body, handler):
                 try:
                     await self.perform(body)
-                except carillon.StepFailed as error:
+                except (carillon.StepFailed, carillon.Cancelled) as error:
                     self.trace.append(str(error))
                     await self.perform(handler)
             case ("finally", body, cleanup):
@@ -63,7 +65,11 @@ class Interpreter:
                 finally:
                     await self.perform(cleanup)
             case (kind, name, size):
-                self.trace.append(f"{name}: {await self.call(kind, name, size)}")
+                try:
+                    self.trace.append(f"{name}: {await self.call(kind, name, size)}")
+                except carillon.Cancelled:
+                    self.trace.append(f"{name} was interrupted")
+                    raise
 
     async def race(self, tasks: list[asyncio.Task[None]]) -> None:
         try:
@@ -136,3 +142,68 @@ def test_every_replay_sees_the_same_outcomes_in_the_same_order(app, carillon_ser
         for entry in job.journal():
             if entry.kind == "run" and entry.state == "done":
                 assert calls[seed][entry.name] == entry.result(), f"{entry.name} ran again in {program(seed)}"
+
+
+@dataclass
+class Trial:
+    """One job, with the numbers of the writes that its faults meet. A crash loses the write or only its response, and the later ones."""
+
+    seed: int
+    cancel_at: int = -1
+    crash_at: int = -1
+    loses_write: bool = False
+    writes: int = 0
+    traces: list[list[str]] = field(default_factory=list)
+    calls: Counter[str] = field(default_factory=Counter)
+
+    def program(self) -> Node:
+        rng, names = random.Random(self.seed), itertools.count()
+        bodies = [("sequence", ("step", f"first {depth}", 3 - 3 * depth), generate(rng, names, depth)) for depth in (0, 1)]
+        branches = [("try", body, ("step", f"undo {i}", 0)) for i, body in enumerate(bodies)]
+        return "sequence", ("try", ("all", *branches), ("step", "caught", 0)), ("try", ("sleep", "end", 0), ("sleep", "undo end", 0))
+
+
+def test_every_replay_is_cancelled_at_the_same_calls_after_a_crash(app, carillon_server, monkeypatch):
+    trials, by_execution, crashed, record = [], {}, set(), ServerStore.record
+
+    async def record_with_faults(store, item):
+        trial = by_execution[store._id]
+        at, trial.writes = trial.writes, trial.writes + 1
+        if at == trial.cancel_at:
+            await store._batcher.call("ExecutionService/CancelExecution", {"id": store._id})
+        if at == trial.crash_at:
+            crashed.add(store)
+            if not trial.loses_write:
+                await record(store, item)
+        if store in crashed:
+            raise ConnectionError("crash")
+        return await record(store, item)
+
+    @app.task
+    def child(value):
+        return value
+
+    @app.task(retry=carillon.Retry(first_delay=0.001, factor=1), retention=1000 * HOUR, cleanup_timeout=500 * HOUR)
+    async def generated(index):
+        trial = by_execution[current().id] = trials[index]
+        trial.traces.append([])
+        await Interpreter(child, trial.traces[-1], trial.calls).perform(trial.program())
+
+    def run_all(batch):
+        trials.extend(batch)
+        jobs = [generated.enqueue(index) for index in range(len(trials) - len(batch), len(trials))]
+        carillon_server.advance(100 * HOUR)
+        for trial, job in zip(batch, jobs, strict=True):
+            assert job.state() == ("cancelled" if 0 <= trial.cancel_at < trial.writes else "succeeded"), trial
+            assert trial.traces[-1][-1] in ("end: None", "undo end: None"), trial
+            for trace in trial.traces:
+                assert trace == trial.traces[-1][: len(trace)], (trial, trial.program())
+        return batch
+
+    monkeypatch.setattr(ServerStore, "record", record_with_faults)
+    carillon_server.work(app, concurrency=50)
+    undisturbed = run_all([Trial(seed) for seed in CANCELLED_SEEDS])
+    for trial in undisturbed:
+        for cancelled in run_all([Trial(trial.seed, at) for at in range(trial.writes)]):
+            crashes = itertools.product(range(cancelled.cancel_at, cancelled.writes), (True, False))
+            run_all([Trial(trial.seed, cancelled.cancel_at, *crash) for crash in crashes])

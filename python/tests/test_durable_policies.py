@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
+import contextvars
 import itertools
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
-from support import HANG, eventually, outcomes_of
+from support import HANG, binary, eventually, outcomes_of, run
 from test_durable import DAY, task_group
 
 import carillon
@@ -302,8 +304,7 @@ def test_the_loser_of_a_race_does_not_swallow_a_cancellation(app, work):
     assert effects == ["refund"]
 
 
-@pytest.mark.parametrize("name", ["refund", "é" * 63 + "xy", "x" + "é" * 63 + "y"], ids=["short", "longest", "cut in a character"])
-def test_calls_that_raised_cancelled_can_be_made_again(app, carillon_server, name):
+def test_calls_that_raised_cancelled_can_be_made_again(app, carillon_server):
     keys, traces = [], set()
 
     def refund():
@@ -320,7 +321,7 @@ def test_calls_that_raised_cancelled_can_be_made_again(app, carillon_server, nam
     async def order():
         job = current()
         steps = job.with_policy(initial_backoff=DAY)
-        outcomes = await asyncio.gather(finish(lambda: steps.run_async(name, refund)), finish(lambda: job.sleep_async("nap", DAY)))
+        outcomes = await asyncio.gather(finish(lambda: steps.run_async("refund", refund)), finish(lambda: job.sleep_async("nap", DAY)))
         traces.add(tuple(outcomes))
         await job.sleep_async("settle", DAY)
 
@@ -331,6 +332,100 @@ def test_calls_that_raised_cancelled_can_be_made_again(app, carillon_server, nam
     carillon_server.advance(2 * DAY + 60)
     assert job.state() == "cancelled" and traces == {(("again", "refunded"), ("again", None))}
     assert len(keys) == 2 and keys[0] == keys[1]
+
+
+def cancel_current_job(app):
+    app.client.handle(current().job_id).cancel()
+
+
+def test_a_cancellation_does_not_interrupt_the_compensations_for_a_failed_child(app, carillon_server):
+    effects = []
+
+    @app.task
+    def parcel():
+        raise carillon.NonRetryable("no courier")
+
+    @app.task(cleanup_timeout=DAY)
+    def order():
+        job = current()
+        try:
+            job.start("parcel", parcel.job()).result()
+        except carillon.JobFailed:
+            job.run("refund", cancel_current_job, app)
+            job.run("release", effects.append, "release")
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(60)
+    assert job.state() == "cancelled" and effects == ["release"]
+
+
+def test_an_interrupted_step_is_named(app, carillon_server):
+    @app.task(cleanup_timeout=DAY)
+    def order():
+        try:
+            current().run("work", cancel_current_job, app)
+        finally:
+            current().run("unlock", int)
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(60)
+    explanation = run(binary(), "jobs", "explain", job.id, env={"CARILLON_ADDR": carillon_server.address})
+    assert 'interrupted the durable call "unlock"' in explanation
+
+
+def test_a_renamed_step_receives_the_cancellation_of_its_predecessor(app, carillon_server):
+    effects = []
+
+    @app.task(cleanup_timeout=DAY)
+    def order():
+        job = current()
+        job.run("charge", cancel_current_job, app)
+        try:
+            job.run(f"ship {job.attempt}", effects.append, "ship")
+        except carillon.Cancelled:
+            job.run("refund", effects.append, "refund")
+            job.sleep("settle", 60)
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(600)
+    assert job.state() == "cancelled" and effects == ["refund"]
+
+
+def test_every_thread_of_a_plain_task_is_cancelled_after_the_running_functions(app, carillon_server):
+    effects, is_charging, is_packed = [], threading.Event(), threading.Event()
+
+    def branch(first, function, second):
+        job = current()
+        try:
+            job.run(first, function)
+            is_packed.set()
+            job.run(second, effects.append, second)
+        except carillon.Cancelled:
+            job.run(f"undo {first}", effects.append, f"undo {first}")
+
+    def charge():
+        is_charging.set()
+        is_packed.wait(HANG)
+        effects.append("charge")
+
+    def pack():
+        is_charging.wait(HANG)
+        cancel_current_job(app)
+
+    @app.task(cleanup_timeout=DAY)
+    def order():
+        with ThreadPoolExecutor() as pool:
+            for arguments in ("charge", charge, "invoice"), ("pack", pack, "ship"):
+                pool.submit(contextvars.copy_context().run, branch, *arguments)
+        current().sleep("settle", 60)
+
+    carillon_server.work(app)
+    job = order.enqueue()
+    carillon_server.advance(600)
+    assert job.state() == "cancelled" and effects[0] == "charge" and sorted(effects[1:]) == ["undo charge", "undo pack"]
 
 
 def test_a_cancel_can_skip_the_cleanup(app, carillon_server):

@@ -19,14 +19,7 @@ export const checkoutHandler = (shop: Record<"charge" | "ship" | "refund", Servi
       if (!(error instanceof StepFailed || error instanceof Cancelled)) {
         throw error;
       }
-      try {
-        await step("refund");
-      } catch (interruption) {
-        if (!(interruption instanceof Cancelled)) {
-          throw interruption;
-        }
-        await step("refund"); // The job was cancelled during the refund, which keeps its key.
-      }
+      await step("refund");
       return "refunded";
     }
   });

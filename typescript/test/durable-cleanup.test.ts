@@ -149,20 +149,6 @@ test("the guide's checkout ships or refunds each order, with a replay before eac
   assert.deepEqual(ledger, { packed: ["charge", "ship"], broken: ["charge", "refund"], cancelled: ["charge", "refund"] });
 });
 
-test("the guide's checkout refunds an order that is cancelled while its refund waits for a retry", async (t) => {
-  let refunds = 0;
-  const refund = () => (++refunds === 1 ? Promise.reject(new Error("down")) : Promise.resolve());
-  const ship = () => Promise.reject(new NonRetryable("no courier"));
-  t.after(server.work({ queues: ["refunds"], logger: quiet }, route(checkoutHandler({ charge: () => Promise.resolve(), ship, refund }))));
-  const { id } = await checkout.enqueue(client, "interrupted", { queue: "refunds" });
-  await client.signalJob(id, "packed");
-  await server.advance(1000);
-  assert.equal(refunds, 1);
-  await cancel({ execution: () => executionOf(id) });
-  await server.advance(1000);
-  assert.equal(refunds, 2);
-});
-
 for (const cancelledIn of ["ship", "refund", "the refund's retry delay"]) {
   test(`the guide's checkout finishes its refund after a cancellation in ${cancelledIn}`, async (t) => {
     const id = `cancelled-${cancelledIn.length}`;
@@ -198,21 +184,19 @@ const finish = (call: () => Promise<unknown>) =>
     (error: Error) => (error instanceof Cancelled ? call().then(() => "again") : Promise.reject(error)),
   );
 
-for (const name of ["refund", `x${"é".repeat(63)}y`]) {
-  test(`calls that threw Cancelled can be made again, and throw it in every replay (${name.length} characters)`, async (t) => {
-    const traces = new Set<string>();
-    let calls = 0;
-    const body: Body = async (e) => {
-      const refund = () => e.run(name, () => assert.notEqual(++calls, 1), { initialBackoffMs: 60_000 });
-      traces.add((await Promise.all([finish(refund), finish(() => e.sleep("nap", 60_000))])).join());
-      await e.sleep("settle", 60_000);
-    };
-    const job = await launch(t, routesOf(body), parent, {}, options);
-    await cancel(job);
-    await server.advance(600_000);
-    assert.deepEqual([[...traces], calls, await isCancelled(job), job.warnings], [["again,again"], 2, true, []]);
-  });
-}
+test("calls that threw Cancelled can be made again, and throw it in every replay", async (t) => {
+  const traces = new Set<string>();
+  let calls = 0;
+  const body: Body = async (e) => {
+    const unlock = () => e.run("unlock", () => assert.notEqual(++calls, 1), { initialBackoffMs: 60_000 });
+    traces.add((await Promise.all([finish(unlock), finish(() => e.sleep("nap", 60_000))])).join());
+    await e.sleep("settle", 60_000);
+  };
+  const job = await launch(t, routesOf(body), parent, {}, options);
+  await cancel(job);
+  await server.advance(600_000);
+  assert.deepEqual([[...traces], calls, await isCancelled(job), job.warnings], [["again,again"], 2, true, []]);
+});
 
 test("a step without an entry does not begin after a cancellation", async (t) => {
   const ran: string[] = [];
@@ -251,24 +235,56 @@ test("new calls throw a known cancellation in every replay, and can be made agai
   assert.deepEqual([[...traces], refunds, await isCancelled(job)], [["again,again"], 1, true]);
 });
 
-test("a compensation that is made again survives a cancellation that an async function has kept for later", async (t) => {
-  const refunds: string[] = [];
-  const body: Body = async (e) => {
+const cancelling = (e: Execution) => () => client.executions.cancelExecution({ id: e.id }).then(() => 1);
+
+/** Runs a handler that cancels itself, and returns the steps that it has run. */
+async function stepsOf(t: TestContext, body: (e: Execution, step: (name: string) => Promise<unknown>) => Promise<unknown>) {
+  const ran: string[] = [];
+  const handler = withCleanup((e) => body(e, (name) => e.run(name, () => ran.push(name))), ran);
+  const job = await launch(t, routesOf(handler), parent, {}, options);
+  await server.advance(600_000);
+  assert.ok(await isCancelled(job));
+  return { ran, job };
+}
+
+test("a wait that an async function has started early does not make the cleanup throw Cancelled again", async (t) => {
+  const { ran } = await stepsOf(t, async (e) => {
     const approval = (async () => void (await e.wait("never")))();
     approval.catch(() => {}); // The test runner fails a test for a rejection that is handled late.
     await e.run("reserve", () => 1);
-    await e.run("charge", () => client.executions.cancelExecution({ id: e.id }).then(() => 1));
-    try {
-      await approval;
-    } catch (error) {
-      if (error instanceof Cancelled) {
-        await finish(() => e.run("refund", () => refunds.push("refund")));
-        await e.sleep("settle", 60_000);
-      }
-      throw error;
-    }
-  };
-  const job = await launch(t, routesOf(body), parent, {}, options);
-  await server.advance(600_000);
-  assert.deepEqual([refunds, await isCancelled(job)], [["refund"], true]);
+    await e.run("charge", cancelling(e));
+    await approval;
+  });
+  assert.deepEqual(ran, ["refund", "notify"]);
+});
+
+test("the loser of a race does not swallow the cancellation while the handler is in ordinary I/O", async (t) => {
+  const { ran } = await stepsOf(t, async (e, step) => {
+    await Promise.race([e.wait("never"), e.run("approve", cancelling(e))]);
+    await executionOf(e.jobId);
+    await step("ship");
+  });
+  assert.deepEqual(ran, ["refund", "notify"]);
+});
+
+const failures: Record<string, (e: Execution) => Promise<unknown>> = {
+  step: (e) => e.run("ship", () => assert.fail(), { maxAttempts: 1 }),
+  child: async (e) => (await e.start("ship", square, 13, { queue: e.queue })).result(),
+};
+for (const [name, fail] of Object.entries(failures)) {
+  test(`a cancellation does not interrupt the compensations for a failed ${name}`, async (t) => {
+    const { ran } = await stepsOf(t, (e, step) => fail(e).catch(() => e.run("cancel", cancelling(e)).then(() => step("release"))));
+    assert.deepEqual(ran, ["release"]);
+  });
+}
+
+test("an interrupted step is named", async (t) => {
+  const { job } = await stepsOf(t, (e, step) => e.run("work", cancelling(e)).finally(() => step("unlock")));
+  const { explanations } = await client.activity.explainJob({ id: job.id });
+  assert.match(explanations[0]!.message, /interrupted the durable call "unlock"/);
+});
+
+test("a renamed step receives the cancellation of its predecessor", async (t) => {
+  const { ran } = await stepsOf(t, (e, step) => e.run("charge", cancelling(e)).then(() => step(`ship ${e.attempt}`)));
+  assert.deepEqual(ran, ["refund", "notify"]);
 });

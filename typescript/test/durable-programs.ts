@@ -38,6 +38,21 @@ export function generate(random: (limit: number) => number, hasOrdinaryWork: boo
   return { op: "sequence", name: "top", parts: [node(0), { op: "sleep", name: "end", ms: 1000 }] };
 }
 
+/** Returns two branches that each make a slow or a fast step and another call, and a third call if one of those throws. */
+export function generateBranches(random: (limit: number) => number): Program {
+  const leaf = (name: string): Program => {
+    const step: Program = { op: "step", name, ms: 10 * random(3), failures: Math.max(0, random(6) - 3), ordinaryMs: 0 };
+    return ([{ op: "sleep", name, ms: 1000 }, { op: "child", name, fails: false }] satisfies Program[])[random(8)] ?? step;
+  };
+  const branch = (name: string, ms: number): Program => {
+    const first: Program = { op: "step", name: `${name}1`, ms, failures: 0, ordinaryMs: 0 };
+    const body: Program = { op: "finally", name: `${name} body`, parts: [first, leaf(`${name}2`)] };
+    return { op: "catch", name, parts: [body, leaf(`undo ${name}`)] };
+  };
+  const both: Program = { op: "all", name: "both", parts: [branch("slow", 20), branch("fast", 0)] };
+  return { op: "sequence", name: "top", parts: [both, { op: "sleep", name: "end", ms: 1000 }] };
+}
+
 export interface Observer {
   client: Carillon;
   /** Is called for each value and error that the handler receives. */
@@ -45,6 +60,7 @@ export interface Observer {
   /** Is called by each step's function, and returns how often it has been called before. */
   call(name: string): number;
   isRecorded(name: string): boolean;
+  writesEnded(): Promise<unknown>;
 }
 
 export async function perform(program: Program, e: Execution, observer: Observer): Promise<string> {
@@ -73,7 +89,9 @@ async function evaluate(program: Program, e: Execution, observer: Observer): Pro
     case "step": {
       const fn = async () => {
         const calls = observer.call(name);
-        await delay(program.ms);
+        for (let ms = 0; ms < program.ms; ms += 5) {
+          await delay(5).then(() => observer.writesEnded()); // A slow step outlasts the writes of other branches on any machine.
+        }
         return calls < program.failures ? Promise.reject(new Error(`call ${calls}`)) : `${name}.${calls}`;
       };
       return afterOrdinaryWork(program.ordinaryMs, () => e.run(name, fn, { maxAttempts: 2 }));

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,14 +43,14 @@ type Call struct {
 	needs []*record
 	// isWait is set for a sleep, a wait and the results of children.
 	isWait bool
-	// isWithheld is set for a new step or child that does not begin, because the cancellation is about to be released.
+	// isWithheld is set while a call without an entry waits for the release of the interruption.
 	isWithheld bool
-	phase      phase
+	// mayCompensate is set for a step that began after the handler had seen a failure.
+	mayCompensate bool
+	phase         phase
 	// result is sent to resumed when the call's turn comes.
 	result  error
 	resumed chan error
-	// sawCancellation is set if the cancellation was released while its function was running.
-	sawCancellation bool
 	// hasNestedCall is set if its function has made a durable call with the handler's context.
 	hasNestedCall bool
 	deadline      deadlineUse
@@ -155,10 +156,6 @@ func (c *Call) takeName() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := a.view.record(c.name)
-	isEffect := c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN || c.kind == carillonv1.JournalKind_JOURNAL_KIND_CHILD
-	if r.isCancelled && isEffect {
-		r = a.view.record(repetitionOf(c.name))
-	}
 	switch {
 	case r.isTaken && c.kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT:
 		return errors.New(`the name was used twice in one attempt; to wait for the same signal in a loop, give each wait ` +
@@ -170,16 +167,10 @@ func (c *Call) takeName() error {
 	}
 	r.isRequested, r.isTaken = true, true
 	c.own, c.needs = r, []*record{r}
+	c.mayCompensate = a.cancel.hasSeenFailure && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN
 	a.begun++
 	c.warnOfCaughtError()
 	return nil
-}
-
-// repetitionOf returns the name of the entry for a step or a child that is made again after ErrCancelled. If it used the first name,
-// a replay would return that entry's outcome instead of ErrCancelled.
-func repetitionOf(name string) string {
-	name += " (again)"
-	return strings.ToValidUTF8(name[max(0, len(name)-maxNameBytes):], "")
 }
 
 func isName(name string) bool {
@@ -200,11 +191,7 @@ func (c *Call) End() {
 		a.decide(c, nil)
 		_ = c.block()
 	}
-	switch isCancelled := errors.Is(c.result, ErrCancelled); {
-	case c.own == nil:
-	case isCancelled && !c.isWait:
-		c.own.isCancelled = true
-	case isCancelled, c.own.entry == nil:
+	if c.own != nil && (c.own.entry == nil || errors.Is(c.result, ErrCancelled)) {
 		c.own.isTaken = false
 	}
 	a.endTask()
@@ -283,8 +270,8 @@ func (c *Call) AwaitChildren(names []string) ([]*carillonv1.JournalEntry, error)
 		}
 		c.needs = append(c.needs, r)
 	}
-	if a.takeCancellation() {
-		return nil, ErrCancelled
+	if err := c.takeOwedCancellation(); err != nil {
+		return nil, err
 	}
 	if err := c.awaitOutcome(); err != nil {
 		return nil, err
@@ -292,26 +279,26 @@ func (c *Call) AwaitChildren(names []string) ([]*carillonv1.JournalEntry, error)
 	entries := make([]*carillonv1.JournalEntry, len(names))
 	for i, r := range c.needs {
 		entries[i] = r.entry
+		a.cancel.hasSeenFailure = a.cancel.hasSeenFailure || r.hasFailed()
 	}
 	return entries, nil
 }
 
-// prepare reports whether the call must add its entry, or returns the cancellation if no call has returned it yet.
+// prepare reports whether the call must add its entry. During a cancellation, such a call first waits for the interruption.
 func (c *Call) prepare() (isNew bool, err error) {
-	a := c.attempt
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.takeCancellation() {
-		c.own.isTaken = false // the cleanup may use the name, also in a replay
-		return false, ErrCancelled
+	c.attempt.mu.Lock()
+	defer c.attempt.mu.Unlock()
+	if err := c.takeOwedCancellation(); err != nil {
+		return false, err
 	}
 	isNew = c.own.entry == nil && !c.isParked()
-	if isNew && !c.isWait && a.view.cancellation != nil && !a.order.isCancelled {
-		// Earlier outcomes are released first. The name never gets an entry, so every replay stops here too.
+	if isNew && c.mustNotBegin() {
 		c.isWithheld = true
-		return false, c.awaitOutcome()
+		err = c.awaitOutcome()
+		c.isWithheld = false
+		err = cmp.Or(err, c.halted()) // an interrupted branch may have won a race against this one
 	}
-	return isNew, nil
+	return isNew, err
 }
 
 func (c *Call) entry() *carillonv1.JournalEntry {
@@ -357,10 +344,6 @@ func (c *Call) outcome() (*carillonv1.JournalEntry, error) {
 // awaitOutcome blocks until the call's outcome is released, its retry is due, or it is interrupted. The caller holds the mutex.
 func (c *Call) awaitOutcome() error {
 	c.enter(awaitingOutcome)
-	if c.isInterruptible() && c.sawCancellation {
-		c.attempt.takeCancellation()
-		c.attempt.decide(c, ErrCancelled) // as in a replay, which finds the entry pending
-	}
 	c.withdrawIfUnwanted()
 	return c.block()
 }
@@ -419,8 +402,15 @@ func (c *Call) enter(p phase) {
 
 func (p phase) isBlocked() bool { return p != inHandler && p != awaitingTurn }
 
-// order returns the order of the call's outcome, if it is known.
+// order returns the order of the call's outcome, if it is known and the handler may receive it.
 func (c *Call) order() (order uint32, ok bool) {
+	order, ok = c.finishOrder()
+	isLate := c.isWait && c.attempt.isCancelling() && order > c.attempt.view.cancellation.GetPosition()
+	return order, ok && !isLate
+}
+
+// finishOrder is order without regard to a cancellation.
+func (c *Call) finishOrder() (order uint32, ok bool) {
 	if c.kind == carillonv1.JournalKind_JOURNAL_KIND_CHILD {
 		return c.own.entry.GetPosition(), c.own.entry != nil
 	}
@@ -441,5 +431,5 @@ func (c *Call) isRetrying() bool {
 	return c.phase == awaitingOutcome && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN && isPending(c.own.entry)
 }
 
-// isInterruptible reports whether a cancellation or a lost race ends the call. Other calls have had an effect, and return it.
+// isInterruptible reports whether a lost race ends the call. Other calls have had an effect, and return it.
 func (c *Call) isInterruptible() bool { return c.isWait || c.isWithheld || c.isRetrying() }

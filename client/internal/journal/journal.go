@@ -96,6 +96,7 @@ type Attempt struct {
 	blocked, ready, suspended []*Call
 	ending                    Ending
 	order                     orderState
+	cancel                    cancelState
 	waiting                   waitState
 	mistakes                  mistakes
 	// begun counts the calls that have an entry or may add one.

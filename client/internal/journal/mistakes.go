@@ -70,9 +70,12 @@ func (c *Call) checkDeadline() error {
 func (c *Call) Warn(message string) { c.attempt.scope.Warn(message, c.name) }
 
 func (c *Call) noteUnrecordedFailure() {
-	if c.ctx.Err() == nil {
-		c.goroutine.failedStep = c.name
+	if c.ctx.Err() != nil {
+		return
 	}
+	c.attempt.mu.Lock()
+	defer c.attempt.mu.Unlock()
+	c.goroutine.failedStep, c.attempt.cancel.hasSeenFailure = c.name, true
 }
 
 func (c *Call) warnOfCaughtError() {

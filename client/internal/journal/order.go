@@ -13,8 +13,6 @@ const patience = time.Second
 type orderState struct {
 	// received is the highest order that has been released.
 	received uint32
-	// isCancelled is set once the cancellation has been released, and owesCancellation until a call has returned it.
-	isCancelled, owesCancellation bool
 	// skipAt is when to stop waiting for a request of an earlier outcome. It is zero unless the attempt is waiting for one.
 	skipAt     time.Time
 	hasSkipped bool
@@ -59,7 +57,7 @@ func (a *Attempt) resumeNext() {
 	a.ready = a.ready[1:]
 	c.enter(inHandler)
 	c.resumed <- c.result
-	a.order.skipAt = time.Time{}
+	a.order.skipAt, a.cancel.idleSince = time.Time{}, time.Time{}
 	a.stopLingering()
 	if len(a.ready) > 0 || len(a.blocked) > 0 {
 		a.advanceAfter(0) // the goroutine may never make another call
@@ -100,7 +98,6 @@ func (a *Attempt) releaseNext() bool {
 		a.scope.EndReplay()
 		a.decide(next, nil)
 	case next != nil && next.phase == writing, !a.knowsAllBefore(order), a.expectsRequestBefore(order):
-	case next == nil && slices.ContainsFunc(a.blocked, (*Call).isRecordingWait):
 	case len(a.suspended) > 0 && (next == nil || slices.Contains(a.suspended, next)):
 		a.suspend() // a branch that has been suspended must receive this outcome first, in the next attempt
 	case a.mustReplay != nil && order > a.view.loadedOrder && a.mustReplay():
@@ -113,10 +110,10 @@ func (a *Attempt) releaseNext() bool {
 
 func (c *Call) isRecordingWait() bool { return c.phase == writing && c.isWait }
 
-// earliest returns the call with the earliest known outcome, or nil if that is the cancellation.
+// earliest returns the call with the earliest known outcome, or nil if that is the interruption.
 func (a *Attempt) earliest() (first *Call, lowest uint32, found bool) {
-	if c := a.view.cancellation; c != nil && !a.order.isCancelled {
-		lowest, found = c.GetPosition(), true
+	if a.view.interruption != nil && a.isCancelling() {
+		lowest, found = a.view.interruption.GetFinishOrder(), true
 	}
 	for _, calls := range [][]*Call{a.suspended, a.blocked} {
 		for _, c := range calls {
@@ -161,7 +158,7 @@ func (a *Attempt) knowsAllBefore(order uint32) bool {
 // expectsRequestBefore reports whether a goroutine may still request a recorded outcome that precedes the given order. If none does
 // in time, the handler's code has changed, and the outcome is skipped.
 func (a *Attempt) expectsRequestBefore(order uint32) bool {
-	if !a.view.hasUnrequestedBefore(order) {
+	if !a.view.hasUnrequestedBefore(order) && !a.lacksInterruptedCall(order) {
 		return false
 	}
 	o, t := &a.order, &a.goroutines
@@ -183,29 +180,15 @@ func (a *Attempt) expectsRequestBefore(order uint32) bool {
 	return false
 }
 
-// release gives a call its outcome, or with nil gives the cancellation to every call that it interrupts.
+// release gives a call its outcome, or with nil releases the interruption.
 func (a *Attempt) release(c *Call, order uint32) {
 	a.order.received = max(a.order.received, order)
 	if order > a.lease.ReceivedOrder {
 		a.scope.EndReplay()
 	}
-	if c != nil {
-		a.decide(c, nil)
+	if c == nil {
+		a.releaseInterruption()
 		return
 	}
-	for _, c := range slices.Clone(a.blocked) {
-		if c.isInterruptible() {
-			a.decide(c, ErrCancelled)
-		}
-		c.sawCancellation = true
-	}
-	a.order.isCancelled, a.order.owesCancellation = true, len(a.ready) == 0
-	a.advanceAfter(0)
-}
-
-// takeCancellation reports whether the calling call must return ErrCancelled, because no call was waiting when it was released.
-func (a *Attempt) takeCancellation() bool {
-	owes := a.order.owesCancellation
-	a.order.owesCancellation = false
-	return owes
+	a.decide(c, nil)
 }

@@ -187,7 +187,7 @@ func (c *Call) noteFailure() {
 	a := c.attempt
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c.own.failedAfter = a.begun
+	c.own.failedAfter, a.cancel.hasSeenFailure = a.begun, true
 }
 
 // FailedStep returns the step whose recorded failure is the cause of err, if a requeue may call its function again. It may not if the

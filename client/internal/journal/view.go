@@ -25,8 +25,6 @@ type record struct {
 	isOverdue bool
 	// isRequested is set once the handler has used the name, and isTaken while it must not use it again.
 	isRequested, isTaken bool
-	// isCancelled is set for an unfinished step, or a child that was not started, that has returned ErrCancelled.
-	isCancelled bool
 	// failedAfter is the value of Attempt.begun when the handler received the failure of the step.
 	failedAfter int
 	// poll is the latest poll that named the entry.
@@ -35,14 +33,20 @@ type record struct {
 
 func (r *record) isFinished() bool { return r.entry != nil && !isPending(r.entry) }
 
+func (r *record) hasFailed() bool {
+	state := r.entry.GetState()
+	return state == carillonv1.JournalState_JOURNAL_STATE_FAILED || state == carillonv1.JournalState_JOURNAL_STATE_CANCELLED
+}
+
 func isPending(entry *carillonv1.JournalEntry) bool {
 	return entry.GetState() == carillonv1.JournalState_JOURNAL_STATE_PENDING
 }
 
 // view is an attempt's copy of its journal.
 type view struct {
-	records      map[string]*record
-	cancellation *carillonv1.JournalEntry
+	records map[string]*record
+	// interruption is the cancellation with the names of its calls, once those are recorded.
+	cancellation, interruption *carillonv1.JournalEntry
 	// seen has the positions and finish orders of the known entries. The server gives out each number once, so an entry that is not
 	// known to have finished did not take any of these.
 	seen map[uint32]bool
@@ -75,7 +79,8 @@ func (v *view) load(entries []*carillonv1.JournalEntry, status *carillonv1.Journ
 	for _, entry := range entries {
 		kind := entry.GetKind()
 		if kind == carillonv1.JournalKind_JOURNAL_KIND_CANCELLATION {
-			continue // the status has it too
+			v.addCancellation(entry)
+			continue
 		}
 		r := v.add(entry)
 		r.pendingAt = v.loadedOrder
@@ -111,13 +116,21 @@ func (v *view) add(entry *carillonv1.JournalEntry) *record {
 	return r
 }
 
+func (v *view) addCancellation(entry *carillonv1.JournalEntry) {
+	v.cancellation = entry
+	v.seen[entry.GetPosition()], v.seen[entry.GetFinishOrder()] = true, true
+	if len(entry.GetInterrupted()) > 0 {
+		v.interruption = entry
+	}
+}
+
 // update applies the status of a response, after its entries.
 func (v *view) update(status *carillonv1.JournalStatus) {
 	if status == nil {
 		return
 	}
 	if c := status.GetCancellation(); c != nil {
-		v.cancellation, v.seen[c.GetPosition()] = c, true
+		v.addCancellation(c)
 	}
 	if status.GetLastOrder() >= v.lastOrder {
 		v.lastOrder = status.GetLastOrder()

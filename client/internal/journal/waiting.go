@@ -39,23 +39,30 @@ type poll struct {
 	cancel context.CancelFunc
 }
 
-// wait decides what an idle attempt does when no outcome is known: retry a function, poll, or suspend.
+// wait decides what an idle attempt does when no outcome is known: retry a function, poll, interrupt its calls, or suspend.
 func (a *Attempt) wait() {
-	var waits []*Call
+	var waits, held []*Call
 	isBusy := slices.ContainsFunc(a.blocked, (*Call).isBusy)
 	for _, c := range a.blocked {
 		switch {
 		case c.phase == awaitingRoom && !isBusy:
 			a.decide(c, nil)
 			return
-		case c.phase == awaitingOutcome && !c.isParked():
+		case c.phase != awaitingOutcome, c.isParked():
+		case c.isHeld():
+			held = append(held, c)
+		default:
 			waits = append(waits, c)
 		}
+	}
+	if len(held) > 0 && len(waits) == 0 && len(a.suspended) == 0 && !isBusy {
+		a.interrupt(held)
+		return
 	}
 	if len(waits) == 0 {
 		a.stopWaiting()
 		if len(a.suspended) > 0 && !isBusy {
-			a.suspend() // the parked calls, whose race was to be won by a branch that is now suspended
+			a.suspend() // the held calls, and the parked ones whose race was to be won by a branch that is now suspended
 		}
 		return
 	}
@@ -107,8 +114,7 @@ func (a *Attempt) lingers(waits []*Call) bool {
 			cancel()
 		}
 	}
-	mayContinue := len(a.goroutines.stalled) > 0 || slices.ContainsFunc(waits, func(c *Call) bool { return !c.goroutine.isOwn })
-	if left := patience - time.Since(w.idleSince); mayContinue && left > 0 {
+	if left := patience - time.Since(w.idleSince); a.mayContinue(waits) && left > 0 {
 		a.advanceAfter(left)
 		return true
 	}
@@ -128,17 +134,23 @@ func (a *Attempt) lingers(waits []*Call) bool {
 	})
 }
 
+// mayContinue reports whether there may be a goroutine in ordinary code beside those of the waiting calls.
+func (a *Attempt) mayContinue(waits []*Call) bool {
+	return len(a.goroutines.stalled) > 0 || slices.ContainsFunc(waits, func(c *Call) bool { return !c.goroutine.isOwn })
+}
+
 // suspend makes every waiting call return ErrSuspended, and with it the later calls of its branch.
 func (a *Attempt) suspend() {
 	for _, c := range slices.Clone(a.blocked) {
 		if c.phase != awaitingOutcome {
 			continue
 		}
-		if err := c.checkDeadline(); err != nil {
+		isAwaited := !c.isHeld() && !c.isParked()
+		if err := c.checkDeadline(); err != nil && !c.isHeld() {
 			a.fail(c.named(err), true)
 			return
 		}
-		if !c.isWithheld && !c.isParked() {
+		if isAwaited {
 			a.suspended = append(a.suspended, c)
 		}
 		c.branch.current().isSuspended = true
@@ -151,7 +163,7 @@ func awaitsOf(suspended []*Call) (names []string, all bool) {
 	var records []*record
 	isListed := map[*record]bool{}
 	for _, c := range suspended {
-		_, isFinished := c.order() // then the execution resumes at once
+		_, isFinished := c.finishOrder() // then the execution resumes at once
 		for _, r := range c.needs {
 			if !isListed[r] && (isFinished || !r.isFinished()) {
 				isListed[r], records = true, append(records, r)

@@ -76,6 +76,9 @@ func (rc *Recorder) write(e *storagev1.Execution, j *journals.Journal, w *storag
 	if len(w.Finish) > 0 {
 		return rc.finishEnded(e, j, w)
 	}
+	if len(w.Interrupted) > 0 {
+		return rc.interrupt(e, j, w.Interrupted)
+	}
 	entry, kind := j.Entry(w.Name), kindOf(w)
 	switch {
 	case kind == storagev1.JournalKind_JOURNAL_KIND_RUN && (entry == nil || isFurtherCall(entry, w)):
@@ -84,6 +87,23 @@ func (rc *Recorder) write(e *storagev1.Execution, j *journals.Journal, w *storag
 		return rc.revisit(e, j, entry, kind)
 	}
 	return rc.add(e, j, w)
+}
+
+// interrupt stores which calls the cancellation interrupts, unless that is known, and returns its entry.
+func (rc *Recorder) interrupt(e *storagev1.Execution, j *journals.Journal, names []string) result.Item {
+	entry := j.Cancellation().CloneVT()
+	if entry == nil {
+		return result.Item{Refusal: result.Invalid("interruption", "the journal has no cancellation")}
+	}
+	if len(entry.Interrupted) > 0 {
+		if r := rc.chargeValue(entry); r != nil {
+			return result.Item{Refusal: r}
+		}
+		return result.Item{Entry: entry, Duplicate: true}
+	}
+	rc.Journals.Interrupt(j, entry, names)
+	rc.saveProgress(e, j)
+	return result.Item{Entry: entry}
 }
 
 // add adds a sleep, a wait or a child.
@@ -187,6 +207,9 @@ func (rc *Recorder) chargeValue(entry *storagev1.JournalEntry) *result.Refusal {
 	size := len(entry.Value)
 	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN {
 		size += len(entry.Error)
+	}
+	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION {
+		size = int(rows.JournalBytes(entry))
 	}
 	cost := size / valueBytesPerUnit
 	if cost > 0 && rc.Tx.Searched >= bound.MaxFindRows {

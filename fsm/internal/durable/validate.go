@@ -16,6 +16,9 @@ func writeRefusal(w *storagev1.JournalWrite) *result.Refusal {
 	if len(w.Finish) > 0 {
 		return finishRefusal(w)
 	}
+	if len(w.Interrupted) > 0 {
+		return interruptionRefusal(w.Interrupted)
+	}
 	sources := slices.Concat(w.Signals, w.Children)
 	switch isWait := w.Kind == storagev1.JournalKind_JOURNAL_KIND_WAIT; {
 	case !bound.IsJournalName(w.Name), !bound.AreJournalNames(sources):
@@ -44,6 +47,13 @@ func finishRefusal(w *storagev1.JournalWrite) *result.Refusal {
 		return result.Invalid("names", "too many")
 	case !bound.AreJournalNames(w.Finish), len(slices.Compact(slices.Sorted(slices.Values(w.Finish)))) < len(w.Finish):
 		return result.Invalid("names", "malformed or repeated")
+	}
+	return nil
+}
+
+func interruptionRefusal(names []string) *result.Refusal {
+	if len(names) > bound.MaxJournalEntries || !bound.AreJournalNames(names) {
+		return result.Invalid("interruption.names", "malformed or too many")
 	}
 	return nil
 }

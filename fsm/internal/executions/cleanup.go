@@ -108,9 +108,10 @@ func (s *Starter) mayStartCleanup(e *storagev1.Execution) bool {
 // retryCleanup follows the attempt at, which has failed or lost its lease while e was cleaning up. The deadline takes the place of the
 // retry policy's limits. The caller has dropped the lease.
 func (tr *Tracker) retryCleanup(e *storagev1.Execution, at *storagev1.Attempt, delayMS int64) {
-	// If the journal has only the cancellation, the first step may have had an effect that was not recorded. But the handler may also not
-	// use durable steps at all, so it gets no more than the policy's attempts.
-	isSpent := spec.AttemptsSpent(e) && tr.Executions.Journals.Open(e).Entries <= 1
+	// If the handler has recorded nothing, its first step may have had an effect all the same. But it may also not use durable steps at
+	// all, so it gets no more than the policy's attempts.
+	j := tr.Executions.Journals.Open(e)
+	isSpent := spec.AttemptsSpent(e) && j.Entries <= 1 && len(j.Cancellation().GetInterrupted()) == 0
 	e.Cleanup.Finished = at.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL
 	if e.Cleanup.Finished || isSpent || spec.IsPoisoned(e) || e.Template.GetAtMostOnce() {
 		at.State = storagev1.ExecutionState_EXECUTION_STATE_CANCELLED

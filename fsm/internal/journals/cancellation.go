@@ -1,6 +1,7 @@
 package journals
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -13,6 +14,33 @@ func (t *Table) AddCancellation(e *storagev1.Execution) {
 		t.cancelChildren(j)
 	}
 	j.Save()
+}
+
+// Cancellation returns the entry of the kind CANCELLATION, or nil.
+func (v View) Cancellation() *storagev1.JournalEntry {
+	if v.CancelledAt == 0 {
+		return nil
+	}
+	return v.Entry("")
+}
+
+// withoutInterrupted returns a copy of a cancellation, which may be nil, that is small enough for every response.
+func withoutInterrupted(cancellation *storagev1.JournalEntry) *storagev1.JournalEntry {
+	if cancellation != nil {
+		cancellation.Interrupted = nil
+	}
+	return cancellation.CloneVT()
+}
+
+// Interrupt stores the names of the interrupted calls in a cancellation that has none, whatever the journal's limits. The entry gets a
+// new finish order, because the handler receives it after the outcomes of the functions that were running. The children that the handler
+// has started meanwhile are not part of its cleanup, so they are cancelled too. The caller saves j.
+func (t *Table) Interrupt(j *Journal, cancellation *storagev1.JournalEntry, names []string) {
+	cancellation.Interrupted = names
+	j.Bytes += rows.JournalBytes(cancellation)
+	j.Finish(cancellation)
+	j.CancelledAt = cancellation.FinishOrder
+	t.cancelChildren(j)
 }
 
 // cancelChildren requests the cancellation of the pending children that Abandons selects. The caller saves j.

@@ -53,16 +53,13 @@ func (v View) read(key []byte) *storagev1.JournalEntry {
 
 // Status describes the journal at nowMS.
 func (v View) Status(nowMS int64) *storagev1.JournalStatus {
-	s := &storagev1.JournalStatus{
-		LastOrder:   v.LastPosition,
-		FreeEntries: bound.MaxJournalEntries - min(v.Entries, bound.MaxJournalEntries),
-		FreeBytes:   uint32(bound.MaxJournalBytes - min(v.Bytes, bound.MaxJournalBytes)),
-		TimeMs:      nowMS,
+	return &storagev1.JournalStatus{
+		LastOrder:    v.LastPosition,
+		FreeEntries:  bound.MaxJournalEntries - min(v.Entries, bound.MaxJournalEntries),
+		FreeBytes:    uint32(bound.MaxJournalBytes - min(v.Bytes, bound.MaxJournalBytes)),
+		TimeMs:       nowMS,
+		Cancellation: withoutInterrupted(v.Cancellation()),
 	}
-	if v.CancelledAt != 0 {
-		s.Cancellation = v.Entry("").CloneVT()
-	}
-	return s
 }
 
 // event is what has ended a sleep or a wait.

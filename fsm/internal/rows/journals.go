@@ -33,7 +33,7 @@ func JournalBytes(entry *storagev1.JournalEntry) uint64 {
 	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN {
 		n += len(entry.Error) + len(entry.ErrorType)
 	}
-	for _, name := range slices.Concat(entry.Signals, entry.Children) {
+	for _, name := range slices.Concat(entry.Signals, entry.Children, entry.Interrupted) {
 		n += len(name)
 	}
 	return uint64(n)
@@ -48,7 +48,7 @@ func CountEntry(index *storagev1.JournalIndex, entry *storagev1.JournalEntry) {
 		index.PendingChildren++
 	}
 	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION {
-		index.CancelledAt = entry.Position
+		index.CancelledAt = entry.FinishOrder
 	}
 }
 

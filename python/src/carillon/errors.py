@@ -78,7 +78,9 @@ class StepFailed(Exception):
 class Cancelled(Exception):
     """A job with cleanup_timeout was cancelled. Its task may make further durable calls, and the job then ends as cancelled.
 
-    The call that raised it can be made again under the same name, as a compensation should be.
+    The functions that are running finish first. Then every call that is waiting, or that would begin new work, raises it, and every replay
+    raises it at the same calls. Once the task has received the failure of a step or a child, its further steps may be compensations, so
+    they never raise it.
     """
 
 

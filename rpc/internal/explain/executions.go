@@ -76,7 +76,7 @@ func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 		}
 		found[0].Message += " The time limit for its attempts ended at " + timeText(endMS) + ", so it will " + outcome + " instead of starting."
 	}
-	found = slices.Concat(cleaningUp(e), found, in.retryingSteps(e), in.failedSteps(e))
+	found = slices.Concat(in.cleaningUp(e), found, in.retryingSteps(e), in.failedSteps(e))
 	for _, f := range found {
 		f.of(e)
 	}
@@ -147,7 +147,7 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 			return note(v1.Reason_REASON_CANCELLED, "%s was replaced by job %s, which has the same debounce key.", runName(e), e.ReplacedBy).
 				fix("Look at that job", command("jobs explain --tenant "+shellword.Quote(in.Ref.Tenant), e.ReplacedBy)).of(e)
 		}
-		f = note(v1.Reason_REASON_CANCELLED, "%s was cancelled at %s.%s", runName(e), timeText(e.FinishedMs), cleanupOutcome(e))
+		f = note(v1.Reason_REASON_CANCELLED, "%s was cancelled at %s.%s", runName(e), timeText(e.FinishedMs), in.cleanupOutcome(e))
 	default:
 		why := "skipped_missed"
 		if e.Restored {

@@ -93,22 +93,41 @@ func (in *Input) requeueOfFailedSteps(e *storagev1.Execution) (text string) {
 }
 
 // cleaningUp explains an unfinished execution that has been cancelled, if its handler may clean up.
-func cleaningUp(e *storagev1.Execution) []finding {
+func (in *Input) cleaningUp(e *storagev1.Execution) []finding {
 	if e.Cleanup == nil || e.CancelRequested {
 		return nil
 	}
 	endMS := e.Cleanup.DeadlineMs
 	f := note(v1.Reason_REASON_CLEANING_UP, "%s was cancelled, and its handler may clean up until %s.", runName(e), timeText(endMS))
+	f.Message += in.interruptedCalls(e)
 	return []finding{f.until(endMS).fix("End it without the cleanup", command("executions cancel --skip-cleanup", fsm.ExecutionID(e)))}
 }
 
-// cleanupOutcome returns a sentence to append for a cancelled execution, or "" if it had no cleanup.
-func cleanupOutcome(e *storagev1.Execution) string {
-	switch {
-	case e.Cleanup == nil:
+// cleanupOutcome returns sentences to append for a cancelled execution, or "" if it had no cleanup.
+func (in *Input) cleanupOutcome(e *storagev1.Execution) string {
+	if e.Cleanup == nil {
 		return ""
-	case e.Cleanup.Finished:
-		return " Its handler was notified, and ran to its end."
 	}
-	return " Its handler did not finish cleaning up."
+	text := " Its handler did not finish cleaning up."
+	if e.Cleanup.Finished {
+		text = " Its handler ran to its end."
+	}
+	var unfinished []string
+	for _, entry := range in.Journals[e].Pending {
+		if isFunction(entry) {
+			unfinished = append(unfinished, entry.Name)
+		}
+	}
+	if len(unfinished) > 0 {
+		text += " It was still retrying " + listNames("step", "steps", unfinished) + "."
+	}
+	return text + in.interruptedCalls(e)
+}
+
+// interruptedCalls returns a sentence to append, or "". One of the calls may have been a compensation.
+func (in *Input) interruptedCalls(e *storagev1.Execution) string {
+	if names := in.Journals[e].Interrupted; len(names) > 0 {
+		return " The cancellation interrupted " + listNames("durable call", "durable calls", names) + ", which the handler has not completed."
+	}
+	return ""
 }

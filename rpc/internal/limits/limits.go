@@ -165,6 +165,8 @@ const (
 	MaxJournalItems = 1_000
 	// MaxAwaitedNames limits the names of an AwaitJournal request. It is the number of entries in a journal whose margin is used up.
 	MaxAwaitedNames = 2_100
+	// MaxInterruptedNames limits the names of a JournalInterruption. It must match the state machine's limit.
+	MaxInterruptedNames = 2_000
 	// These limit a StepPolicy and a JournalFailure. MaxStepAttempts and MaxStepErrorTypeBytes must match the state machine's limits.
 	MaxStepAttempts       = 1_000_000
 	MaxStepErrorTypeBytes = 128

@@ -114,7 +114,7 @@ var Table = []Section{
 	{"Durable steps", []Limit{
 		{"cleanup_timeout", "`cleanup_timeout`", "1 s to 30 days", "no cleanup", ""},
 		{"journal", "an execution's [durable steps](../guides/durable-steps.md) and signals", "2,000 entries and 8 MiB; a name has 128 bytes and a value 256 KiB; children nest 8 deep", "", "`invalid_argument`, which the SDKs turn into a dead letter; a signal to a full journal: `failed_precondition`"},
-		{"journal_names", "RecordJournal's `items`, `snoozed.awaits`, a `wait`, `forget`", "1,000 items or awaited entries; 100 signals and children in a wait, and 1,000 in concurrent waits; 100 names to forget", "", "`invalid_argument`; concurrent waits: a dead letter"},
+		{"journal_names", "RecordJournal's `items`, `snoozed.awaits`, a `wait`, an `interruption`, `forget`", "1,000 items or awaited entries; 100 signals and children in a wait, and 1,000 in concurrent waits; 2,000 interrupted calls; 100 names to forget", "", "`invalid_argument`; concurrent waits: a dead letter"},
 		{"journal_margin", "the outcome of a function that was called while its journal had room (`had_room`)", "100 entries and 8 MiB beyond the journal's limits", "", "`invalid_argument`"},
 		{"awaited_names", "AwaitJournal", "1 to 2,100 `names` and a `wait` of 60 s; 10,000 calls wait per node, and they count towards an identity's share of the waits for results", "no wait", "`invalid_argument`; too many calls: `resource_exhausted`"},
 		{"step_policy", "the retry policy of a durable step", "1,000,000 attempts; 7 days for each backoff and for `retry_after`; a `timeout` of 1 ms to 30 days", "3 attempts, a backoff from 1 s to 1 hour, no timeout", "`invalid_argument`"},

@@ -3,7 +3,7 @@ import { NonRetryable } from "../execution.js";
 import { awaitedKey } from "../keys.js";
 import { warnOfUsage } from "../usage.js";
 import type { DurableRuntime, RunningStep } from "./store.js";
-import { Cancelled, Suspended } from "./types.js";
+import { Suspended } from "./types.js";
 
 /** A handler that makes this many calls after its attempt has ended is catching their errors in an endless loop. */
 const maxRefusedCalls = 10_000;
@@ -30,8 +30,6 @@ export class Calls {
   halted: Error | undefined;
   /** Is called when a branch begins to await a call. */
   onAwait: () => void = () => {};
-  /** Is called when a branch awaits a call that has already thrown Cancelled. */
-  onCancelledAwait: () => void = () => {};
   /** Is called when the attempt is interrupted, halted or closed. */
   onEnding: () => void = () => {};
   readonly #delivery: Delivery;
@@ -68,9 +66,6 @@ export class Calls {
     this.track(
       call.then(forget, (error) => {
         forget();
-        if (error instanceof Cancelled) {
-          call.onAwaited = () => this.onCancelledAwait();
-        }
         this.#delivery.scope?.tolerate(error);
       }),
     );

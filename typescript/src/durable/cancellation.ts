@@ -1,57 +1,88 @@
+import type { Entries } from "./entries.js";
 import type { Request } from "./request.js";
-import { Cancelled } from "./types.js";
 
 /**
- * Decides which durable calls throw the cancellation of an attempt: those that are waiting when its turn comes, or else the next one.
+ * Decides which durable calls throw the cancellation of an attempt.
  *
- * A promise cannot be withdrawn, so the loser of a race is still waiting, and its error is discarded. If only such calls may have thrown,
- * and the handler does not react before it receives the outcome of a running step, the next call throws too.
+ * Once the journal has a cancellation, no call begins and no wait receives an outcome that came after it. These calls are held. When the
+ * functions in progress have been delivered and only held calls are left, the attempt records their names as the interruption. That is
+ * released like any outcome, and the named calls throw.
+ *
+ * A step that the handler calls after it has seen a failure may be a compensation, so it is not held.
  */
 export class Cancellation {
-  #state: "unreleased" | "maybe discarded" | "deferred" | "thrown" = "unreleased";
+  hasSeenFailure = false;
+  isRecording = false;
+  #isReleased = false;
+  /** The names in the interruption that no call had when it was released. Those calls throw at once. */
+  #owed: string[] = [];
 
-  get isReleased(): boolean {
-    return this.#state !== "unreleased";
+  constructor(private readonly entries: Entries) {}
+
+  /** Whether the journal has a cancellation that the handler has not received. */
+  get #isPending(): boolean {
+    return this.entries.cancellation !== undefined && !this.#isReleased;
   }
 
-  /** Returns the requests that throw it now. The others are steps in progress, which are not retried if they fail. */
-  release(order: number, requests: Request[]): Request[] {
-    const waiting = requests.filter((request) => request.isWait || request.isWithheld || request.wasDelayedAt(order));
-    requests.forEach((request) => (request.isCancelled = true));
-    if (waiting.length === 0) {
-      this.#state = "deferred";
-    } else {
-      const mayBeDiscarded = waiting.length < requests.length && waiting.every((request) => request.wasOvertaken);
-      this.#state = mayBeDiscarded ? "maybe discarded" : "thrown";
+  /** The order of the interruption, if it is recorded and has not been released. */
+  get order(): number | undefined {
+    return this.#isReleased ? undefined : this.entries.interruption?.finishOrder;
+  }
+
+  /** Reports whether a request may neither add its entry nor call its function until the interruption is released. */
+  stops(request: Request): boolean {
+    return this.#isPending && (!request.mayCompensate || this.isRecording || this.entries.interruption !== undefined);
+  }
+
+  /** Returns the order of a request's outcome, if the handler may receive that. */
+  orderOf(request: Request): number | undefined {
+    const order = request.order();
+    const isLate = this.#isPending && request.isWait && !request.unrecorded && (order ?? 0) > this.entries.cancellation!.position;
+    return isLate ? undefined : order;
+  }
+
+  holds(request: Request): boolean {
+    return this.stops(request) && !request.isWorking && this.orderOf(request) === undefined;
+  }
+
+  /** Returns a request's name in an interruption. That of a request for results is its first unfinished child. */
+  nameOf(request: Request): string {
+    const isUnfinished = (name: string) => (this.entries.get(name)?.finishOrder || Infinity) > this.entries.cancellation!.position;
+    return request.isForChildren ? (request.demand.names().find(isUnfinished) ?? "") : request.name;
+  }
+
+  /** Returns the requests that the interruption names, in its order, and the names that none has. */
+  match(requests: Request[]): { named: Request[]; missing: string[] } {
+    const byName = new Map<string, Request[]>();
+    for (const request of requests) {
+      const name = this.nameOf(request);
+      byName.set(name, [...(byName.get(name) ?? []), request]);
     }
-    return waiting;
-  }
-
-  /** The handler receives the outcome of a request that was in progress at the cancellation. */
-  noteOutcome(isThrown: boolean): void {
-    if (isThrown) {
-      this.#state = "thrown";
-    } else if (this.#state === "maybe discarded") {
-      this.#state = "deferred";
+    const named: Request[] = [];
+    const missing: string[] = [];
+    for (const name of this.entries.interruption!.interrupted) {
+      const request = byName.get(name)?.shift();
+      if (request) {
+        named.push(request);
+      } else {
+        missing.push(name);
+      }
     }
+    return { named, missing };
   }
 
-  /** The handler begins to await a call. */
-  noteReaction(): void {
-    if (this.#state === "maybe discarded") {
-      this.#state = "thrown";
-    }
+  /** Returns the requests that throw. If one is missing, a deployment may have renamed it, so those without an entry throw too. */
+  release(requests: Request[]): Set<Request> {
+    const { named, missing } = this.match(requests);
+    this.#isReleased = true;
+    this.#owed = missing;
+    const renamed = requests.filter((request) => missing.length > 0 && request.isWithheld && !request.mayCompensate);
+    return new Set([...named, ...renamed]);
   }
 
-  /** The handler awaits a call that has thrown the cancellation, so that was not discarded. */
-  noteReceived(): void {
-    this.#state = "thrown";
-  }
-
-  throwIfDeferred(): void {
-    if (this.#state === "deferred") {
-      this.#state = "thrown";
-      throw new Cancelled();
-    }
+  /** Reports whether a request has come too late for the release of an interruption that names it. */
+  takeOwed(request: Request): boolean {
+    const i = this.#owed.length > 0 ? this.#owed.indexOf(this.nameOf(request)) : -1;
+    return i >= 0 && this.#owed.splice(i, 1).length > 0;
   }
 }

@@ -20,6 +20,8 @@ export class Entries {
   /** The last number that the journal had when it was loaded. */
   loadedOrder = 0;
   cancellation: JournalEntry | undefined;
+  /** The cancellation with the names of its calls, once those are recorded. */
+  interruption: JournalEntry | undefined;
   readonly #delivery: Delivery;
   readonly #store: JournalStore;
   readonly #byName = new Map<string, JournalEntry>();
@@ -53,7 +55,7 @@ export class Entries {
       const { entries, status } = await this.#store.load();
       this.loaded = entries.filter(({ kind }) => kind !== JournalKind.CANCELLATION);
       this.loadedOrder = status.lastOrder;
-      this.#merge({ entries: this.loaded, status });
+      this.#merge({ entries, status });
       this.loaded.filter((entry) => isTimed(entry) && entry.state === JournalState.PENDING).forEach(({ name }) => this.#unpolled.add(name));
     }
   }
@@ -71,6 +73,11 @@ export class Entries {
       this.#recording.delete(name);
       this.#reserved.delete(name);
     }
+  }
+
+  async recordInterruption(names: string[]): Promise<void> {
+    this.#merge(await this.#store.record("", { case: "interruption", value: { names } }));
+    this.#delivery.noteProgress();
   }
 
   /** Asks which of some entries have finished. It returns false if the poll was ended without a response. */
@@ -92,9 +99,13 @@ export class Entries {
 
   #merge({ entries, status }: Snapshot): void {
     for (const entry of entries.filter(({ name }) => !this.get(name)?.finishOrder)) {
-      this.#byName.set(entry.name, entry);
       this.#seenOrders.add(entry.position).add(entry.finishOrder);
-      this.#notePending(entry.name, status.lastOrder);
+      if (entry.kind !== JournalKind.CANCELLATION) {
+        this.#byName.set(entry.name, entry);
+        this.#notePending(entry.name, status.lastOrder);
+      } else if (entry.interrupted.length > 0) {
+        this.interruption = entry;
+      }
     }
     if (status.cancellation) {
       this.cancellation = status.cancellation;

@@ -29,11 +29,11 @@ export class Functions {
     private readonly store: JournalStore,
   ) {}
 
-  /** Calls the function of `stepName` once, and returns the entry to record as `name`. It throws an error that is not to be recorded. */
-  async call(stepName: string, name: string, fn: StepFunction, given: RunPolicy | undefined): Promise<NewEntry> {
+  /** Calls the function of a step once, and returns the entry to record. It throws an error that is not to be recorded. */
+  async call(name: string, fn: StepFunction, given: RunPolicy | undefined): Promise<NewEntry> {
     const earlier = this.entries.get(name);
     const policy = given === undefined ? earlier?.policy : this.#check(name, () => encodePolicy(given));
-    const step = await this.#prepare(stepName, name);
+    const step = await this.#prepare(name);
     const began = performance.now();
     const runTime = () => durationFromMs(performance.now() - began);
     let value: unknown;
@@ -52,12 +52,12 @@ export class Functions {
   }
 
   /** Makes sure that the outcome can be recorded. */
-  async #prepare(stepName: string, name: string): Promise<RunningStep> {
+  async #prepare(name: string): Promise<RunningStep> {
     const limit = this.entries.reserve(name);
     if (limit !== undefined) {
       throw this.calls.refuse(`durable step "${name}" was not called, because the journal has reached its limit of ${limit}`);
     }
-    const key = await stepKey(this.delivery.lease.keyScope || this.delivery.id, stepName);
+    const key = await stepKey(this.delivery.lease.keyScope || this.delivery.id, name);
     await this.store.confirmLease().catch((error: Error) => Promise.reject(this.calls.halt(error)));
     this.calls.throwIfHalted();
     this.delivery.log.isMuted = false;

@@ -13,6 +13,7 @@ import { Entries } from "./entries.js";
 import { Failures } from "./failures.js";
 import { Functions, type StepFunction } from "./functions.js";
 import { Replay } from "./replay.js";
+import type { Demand } from "./request.js";
 import { Sequencer } from "./sequencer.js";
 import type { DurableRuntime, JournalStore, NewEntry } from "./store.js";
 import { Cancelled, ChildFailed, type Child, type ChildOutcome, type RunPolicy, type SignalWaitOptions } from "./types.js";
@@ -37,10 +38,8 @@ export class Journal {
   readonly #functions: Functions;
   readonly #failures: Failures;
   readonly #children = new Map<Child, Decode>();
-  /** The steps and starts of children that have thrown Cancelled after taking their names. */
-  readonly #cancelledSteps = new Set<string>();
-  /** The sleeps and waits that have thrown it. Each may use its name once more. */
-  readonly #cancelledWaits = new Set<string>();
+  /** The calls that have thrown Cancelled. Each may use its name once more. */
+  readonly #cancelled = new Set<string>();
   #loaded: Promise<void> | undefined;
 
   constructor(delivery: Delivery, store: JournalStore, runtime: DurableRuntime | undefined) {
@@ -60,28 +59,24 @@ export class Journal {
       if (this.#delivery.lease.level < minLevel) {
         throw this.calls.halt(new NeedsNewerServer("durable steps need a newer server; upgrade every node to 0.5.0 or later"));
       }
-      this.#sequencer.cancellation.throwIfDeferred();
       return body();
     });
   }
 
-  async run(step: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
-    const name = this.#entryName(step);
+  async run(name: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
     await this.#use(name, JournalKind.RUN);
-    const work = async () => this.#record(name, await this.#functions.call(step, name, fn, policy));
+    const work = async () => this.#record(name, await this.#functions.call(name, fn, policy));
     try {
-      await this.#sequencer.receive({ kind: "step", names: () => [name], work });
+      await this.#receive(name, { kind: "step", names: () => [name], work });
     } catch (error) {
-      if (error instanceof Cancelled) {
-        this.#cancelledSteps.add(step);
-      } else if (!this.calls.ending) {
+      if (!(error instanceof Cancelled) && !this.calls.ending) {
         this.#replay.usedNames.delete(name);
         this.#failures.noteUnrecorded(name);
       }
       throw error;
     }
     const entry = this.#entries.get(name)!;
-    this.#failures.throwIfFailed(step, entry);
+    this.#failures.throwIfFailed(name, entry);
     return this.#decode(entry, this.#fromJson);
   }
 
@@ -99,8 +94,7 @@ export class Journal {
     return entry && { name: entry.receivedSignal, payload: this.#decode(entry, decode) };
   }
 
-  async start(step: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
-    const name = this.#entryName(step);
+  async start(name: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
     const trace = currentTrace();
     await this.#use(name, JournalKind.CHILD);
     const work = async () => {
@@ -109,14 +103,7 @@ export class Journal {
       this.#replay.usedNames.add(name);
       return this.#record(name, { case: "child", value });
     };
-    try {
-      await this.#sequencer.receive({ kind: "start", names: () => [name], work });
-    } catch (error) {
-      if (error instanceof Cancelled) {
-        this.#cancelledSteps.add(step);
-      }
-      throw error;
-    }
+    await this.#receive(name, { kind: "start", names: () => [name], work });
     const result = () => this.begin(async () => (await this.outcomes([child], "child"))[0]!.result());
     const child: Child = { name, jobId: this.#entries.get(name)!.childJobId, result };
     this.#children.set(child, decode);
@@ -163,8 +150,11 @@ export class Journal {
     }
   }
 
-  #entryName(step: string): string {
-    return this.#cancelledSteps.has(step) ? repetitionOf(step) : step;
+  /** Waits for the outcome of the call that owns a name. */
+  #receive(name: string, demand: Demand): Promise<void> {
+    const outcome = this.#sequencer.receive(demand);
+    outcome.catch((error) => error instanceof Cancelled && this.#cancelled.add(name));
+    return outcome;
   }
 
   #namesOf(children: readonly Child[]): string[] {
@@ -218,14 +208,7 @@ export class Journal {
       }
     };
     const names = () => [name, this.#entries.get(name)?.finishedChild ?? ""].filter(Boolean);
-    try {
-      await this.#sequencer.receive({ kind: "wait", names, work });
-    } catch (error) {
-      if (error instanceof Cancelled) {
-        this.#cancelledWaits.add(name);
-      }
-      throw error;
-    }
+    await this.#receive(name, { kind: "wait", names, work });
     return this.#entries.get(name)!;
   }
 
@@ -235,7 +218,7 @@ export class Journal {
       const wanted = `a name of 1 to ${maxNameBytes} bytes without control characters`;
       throw this.calls.refuse(`a durable step needs ${wanted}, not ${JSON.stringify(name)}`);
     }
-    if (this.#replay.usedNames.has(name) && !this.#cancelledWaits.delete(name)) {
+    if (this.#replay.usedNames.has(name) && !this.#cancelled.delete(name)) {
       const remedy =
         kind === JournalKind.WAIT
           ? `to wait for a signal again, give each wait its own name, as in waitAny(\`${name} \${round}\`, ["${name}"])`
@@ -279,15 +262,6 @@ export class Journal {
     }
     return value;
   };
-}
-
-/**
- * Returns the name of the entry for a step or a child that is made again after `Cancelled`. If it used the first name, a replay would
- * return that entry's outcome instead of throwing.
- */
-function repetitionOf(step: string): string {
-  const end = new TextEncoder().encode(`${step} (again)`).slice(-maxNameBytes);
-  return new TextDecoder().decode(end).replace(/^\uFFFD+/, "");
 }
 
 function duration(ms: number) {

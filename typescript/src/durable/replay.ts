@@ -25,14 +25,15 @@ export class Replay {
   /**
    * Reports whether an outcome may be released. An entry with a lower position was requested before that outcome in the first run. If it
    * has not been requested now, either new code has dropped it, or its branch is still in ordinary I/O and must not be overtaken.
+   * The same goes for `interrupted`, which names a call that the outcome is for.
    */
-  mayRelease(order: number, waiter: Waiter): boolean {
-    const missing = this.#firstUnusedBefore(order);
+  mayRelease(order: number, waiter: Waiter, interrupted?: string): boolean {
+    const missing = this.#firstUnusedBefore(order)?.name ?? interrupted;
     if (missing === undefined) {
       this.#graceEndsAt = this.#graceEndsAt === -Infinity ? -Infinity : undefined;
       return true;
     }
-    if (waiter.waitsForOrdinaryWork(missing.name)) {
+    if (waiter.waitsForOrdinaryWork(missing)) {
       return false;
     }
     this.#graceEndsAt ??= performance.now() + graceMs;

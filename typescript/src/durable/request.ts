@@ -17,11 +17,9 @@ export class Request {
   resolve!: () => void;
   reject!: (error: unknown) => void;
   isWorking = false;
-  /** Whether it is a new step or child that does not begin, because the cancellation is about to be released. */
+  /** Whether it is a call without an entry that waits for the release of the interruption. */
   isWithheld = false;
-  /** Whether the handler has received a cancellation since it made the call. */
-  isCancelled = false;
-  /** Whether the handler has received another outcome since then, which may have won a race against this one. */
+  /** Whether the handler has received another outcome since it made the call, which may have won a race against this one. */
   wasOvertaken = false;
   /** An error that the journal does not have. It comes after all the outcomes that were known when it was thrown. */
   unrecorded: { error: unknown; order: number } | undefined;
@@ -29,6 +27,8 @@ export class Request {
   constructor(
     readonly demand: Demand,
     private readonly entries: Entries,
+    /** Whether it is a step that the handler has called after it had seen a failure. */
+    readonly mayCompensate: boolean,
   ) {
     this.outcome = new Promise((resolve, reject) => {
       this.resolve = resolve;
@@ -45,14 +45,19 @@ export class Request {
     return this.demand.kind !== "step" && this.demand.kind !== "start";
   }
 
+  get isForChildren(): boolean {
+    return this.demand.kind === "child" || this.demand.kind === "gather";
+  }
+
+  /** Whether its outcome has the failure of a step or a child. */
+  get hasFailed(): boolean {
+    const states = this.demand.kind === "start" ? [] : this.demand.names().map((name) => this.entries.get(name)?.state);
+    return this.unrecorded ? this.demand.kind === "step" : states.includes(JournalState.FAILED) || states.includes(JournalState.CANCELLED);
+  }
+
   /** Whether it is a step whose function has failed, and may be called again. */
   get isRetry(): boolean {
     return this.demand.kind === "step" && !this.unrecorded && this.entries.get(this.name)?.state === JournalState.PENDING;
-  }
-
-  /** Reports whether it is a step that was waiting for its retry when the journal gave out a number. */
-  wasDelayedAt(order: number): boolean {
-    return this.isRetry && this.entries.get(this.name)!.position < order;
   }
 
   /** Returns the place of its outcome among the others, or undefined if it has none yet. */
@@ -60,7 +65,7 @@ export class Request {
     if (this.unrecorded) {
       return this.unrecorded.order;
     }
-    if (this.demand.kind === "start" || (this.isCancelled && this.isRetry)) {
+    if (this.demand.kind === "start") {
       return this.entries.get(this.name)?.position;
     }
     let last = 0;

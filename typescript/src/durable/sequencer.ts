@@ -17,7 +17,7 @@ const maxAwaits = 1000;
  * every replay therefore see the same interleaving, which is what makes `Promise.race` safe.
  */
 export class Sequencer {
-  readonly cancellation = new Cancellation();
+  readonly #cancellation: Cancellation;
   readonly #requests = new Set<Request>();
   readonly #waiter: Waiter;
   #isScheduled = false;
@@ -32,21 +32,20 @@ export class Sequencer {
     store: JournalStore,
   ) {
     this.#waiter = new Waiter(delivery, calls, entries, store, this.#wake);
-    calls.onEnding = this.#wake;
-    calls.onCancelledAwait = () => this.cancellation.noteReceived();
-    calls.onAwait = () => {
-      this.cancellation.noteReaction();
-      this.#wake();
-    };
+    this.#cancellation = new Cancellation(entries);
+    calls.onEnding = calls.onAwait = this.#wake;
   }
 
   /** Returns when it is the turn of a call's outcome, which is then in the entries. */
   receive(demand: Demand): Promise<void> {
-    const request = new Request(demand, this.entries);
+    const request = new Request(demand, this.entries, demand.kind === "step" && this.#cancellation.hasSeenFailure);
+    if (this.#cancellation.takeOwed(request)) {
+      this.#cancel(request);
+      return request.outcome;
+    }
     this.#requests.add(request);
     if (demand.work && !this.entries.get(request.name)) {
-      // The name of a withheld call never gets an entry, so every replay withholds it too.
-      request.isWithheld = !request.isWait && this.entries.cancellation !== undefined && !this.cancellation.isReleased;
+      request.isWithheld = this.#cancellation.stops(request);
       if (!request.isWithheld) {
         this.#work(request);
       }
@@ -104,18 +103,28 @@ export class Sequencer {
     }
     const { request, order } = this.#earliest(requests);
     if (order === Infinity) {
-      this.#wait(requests);
-    } else if (this.#isEarliest(order, requests) && (request?.unrecorded || this.replay.mayRelease(order, this.#waiter))) {
+      const unheld = requests.filter((one) => !this.#cancellation.holds(one));
+      if (unheld.length === 0 && requests.length > 0) {
+        this.#interrupt(requests);
+      } else {
+        this.#wait(unheld);
+      }
+    } else if (this.#isEarliest(order, requests) && this.#mayRelease(request, order, requests)) {
       this.#takeTurn(request, order, requests);
     }
   }
 
-  /** Returns the first known outcome. That of the cancellation has no request, and waits for one, since a replay's I/O may be slower. */
+  #mayRelease(request: Request | undefined, order: number, requests: Request[]): boolean {
+    const missing = !request && order <= this.entries.loadedOrder ? this.#cancellation.match(requests).missing[0] : undefined;
+    return request?.unrecorded !== undefined || this.replay.mayRelease(order, this.#waiter, missing);
+  }
+
+  /** Returns the first known outcome. That of the interruption has no request, and waits for one, since a replay's I/O may be slower. */
   #earliest(requests: Request[]): { request?: Request; order: number } {
-    const cancellation = !this.cancellation.isReleased && requests.length > 0 ? this.entries.cancellation : undefined;
-    let earliest: { request?: Request; order: number } = { order: cancellation?.position ?? Infinity };
+    const interruption = requests.length > 0 ? this.#cancellation.order : undefined;
+    let earliest: { request?: Request; order: number } = { order: interruption ?? Infinity };
     for (const request of requests) {
-      const order = request.order() ?? Infinity;
+      const order = this.#cancellation.orderOf(request) ?? Infinity;
       if (order < earliest.order) {
         earliest = { request, order };
       }
@@ -133,11 +142,8 @@ export class Sequencer {
   }
 
   #takeTurn(request: Request | undefined, order: number, requests: Request[]): void {
-    if (request === undefined && requests.some((other) => other.isRetry && other.isWorking)) {
-      return; // The journal does not show that a retry has begun, so a replay could not tell it from the delay before it.
-    }
-    if (this.delivery.forcesReplay && request && !request.unrecorded && order > this.entries.loadedOrder) {
-      this.#forceReplay(request);
+    if (this.delivery.forcesReplay && !request?.unrecorded && order > this.entries.loadedOrder) {
+      this.#forceReplay((request ?? requests[0]!).name);
       return;
     }
     if (order > (this.delivery.lease.receivedOrder ?? 0)) {
@@ -149,39 +155,55 @@ export class Sequencer {
     if (request) {
       this.#release(request);
     } else {
-      this.#releaseCancellation(order, requests);
+      this.#releaseInterruption(requests);
     }
     this.#waiter.noteProgress();
     this.#wake();
   }
 
   /** A suspension on an entry that has finished resumes at once. A new child has not finished, so that needs a snooze. */
-  #forceReplay(request: Request): void {
-    const awaits = this.entries.get(request.name)?.finishOrder ? [request.name] : [];
-    this.calls.suspend({ awaits, awaitsAll: false, receivedOrder: this.#receivedOrder }, request.name);
+  #forceReplay(name: string): void {
+    const awaits = this.entries.get(name)?.finishOrder ? [name] : [];
+    this.calls.suspend({ awaits, awaitsAll: false, receivedOrder: this.#receivedOrder }, name);
   }
 
   #release(request: Request): void {
     this.#requests.delete(request);
     this.#requests.forEach((other) => (other.wasOvertaken = true));
-    const throwsCancelled = request.isRetry;
-    if (request.isCancelled) {
-      this.cancellation.noteOutcome(throwsCancelled);
-    }
+    this.#cancellation.hasSeenFailure ||= request.hasFailed;
     if (request.unrecorded) {
       request.reject(request.unrecorded.error);
-    } else if (throwsCancelled) {
-      request.reject(new Cancelled());
     } else {
       request.resolve();
     }
   }
 
-  #releaseCancellation(order: number, requests: Request[]): void {
-    for (const request of this.cancellation.release(order, requests)) {
-      this.#requests.delete(request);
-      request.reject(new Cancelled());
+  /** Records the held requests, which are the only ones left, unless a branch may still add one. */
+  #interrupt(held: Request[]): void {
+    const cancellation = this.#cancellation;
+    if (cancellation.isRecording || !this.#isEarliest(this.entries.cancellation!.position, held)) {
+      return;
     }
+    const mayAllHaveLost = held.every((request) => request.wasOvertaken);
+    if (this.#waiter.delaysInterruption(mayAllHaveLost) || !this.replay.mayRelease(Infinity, this.#waiter)) {
+      return;
+    }
+    cancellation.isRecording = true;
+    const recorded = this.entries.recordInterruption(held.map((request) => cancellation.nameOf(request)));
+    this.calls.track(recorded.then(this.#wake, (error: Error) => this.calls.halt(error)));
+  }
+
+  #releaseInterruption(requests: Request[]): void {
+    this.#cancellation.release(requests).forEach((request) => this.#cancel(request));
+    for (const request of [...this.#requests].filter(({ isWithheld }) => isWithheld)) {
+      request.isWithheld = false;
+      this.#work(request);
+    }
+  }
+
+  #cancel(request: Request): void {
+    this.#requests.delete(request);
+    request.reject(new Cancelled(this.#cancellation.nameOf(request)));
   }
 
   /** Nothing can be released, so a replay has caught up: failed functions may be called again, and the attempt may be suspended. */
@@ -205,8 +227,7 @@ export class Sequencer {
 
   /** Returns the stored entries that calls are waiting for. Children come last, so that maxAwaits drops them rather than deadlines. */
   #pendingNames(requests: Request[]): string[] {
-    const isForChildren = ({ demand }: Request) => Number(demand.kind === "child" || demand.kind === "gather");
-    const waiting = requests.filter((request) => !request.isWorking).sort((a, b) => isForChildren(a) - isForChildren(b));
+    const waiting = requests.filter((request) => !request.isWorking).sort((a, b) => Number(a.isForChildren) - Number(b.isForChildren));
     return [...new Set(waiting.flatMap((request) => request.unfinishedNames()))];
   }
 }

@@ -55,7 +55,7 @@ export class ServerStore implements JournalStore {
   async record(name: string, entry: NewEntry): Promise<Snapshot> {
     const hadRoom = entry.case === "run" || entry.case === "failure";
     const withKeyScope = entry.case === "child";
-    const action = `record durable step "${name}"`;
+    const action = entry.case === "interruption" ? "record the calls that the cancellation interrupts" : `record durable step "${name}"`;
     let item: RecordJournalItem;
     let bytes: number;
     try {

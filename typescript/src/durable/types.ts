@@ -104,15 +104,17 @@ export class StepFailed extends Error {
 }
 
 /**
- * Thrown by the durable calls that are waiting when a job with `cleanupTimeout` is cancelled, or else by the next one. Later calls work as
- * usual, so the handler can clean up. However it ends, the execution ends as cancelled. The call that threw it can be made again under the
- * same name, as a compensation should be.
+ * Thrown when a job with `cleanupTimeout` is cancelled. The functions that are running finish first. Then every durable call that is
+ * waiting, or that would begin new work, throws it. This happens once, and at the same calls in every replay. Later calls work as usual,
+ * also under the same names, so the handler can clean up. However it ends, the execution ends as cancelled.
+ *
+ * Once the handler has received the failure of a step or a child, its further steps may be compensations, so they never throw it.
  */
 export class Cancelled extends Error {
   override readonly name = "Cancelled";
 
-  constructor() {
-    const message = "the execution was cancelled";
+  constructor(step?: string) {
+    const message = `the execution was cancelled${step ? ` at durable step "${step}"` : ""}`;
     super(message, { cause: new NonRetryable(message) });
   }
 }

@@ -11,6 +11,9 @@ const watchMs = 30_000;
 /** How long ordinary timers and I/O can delay an attempt in which nothing else happens, and how often they are checked. */
 const maxOrdinaryMs = 60_000;
 const ordinaryCheckMs = 5;
+/** How long they can delay a cancellation, and how long work that cannot be seen does if only the losers of races may be waiting. */
+const maxInterruptionDelayMs = 10_000;
+const unseenWorkMs = 1000;
 /** The part of the attempt timeout in which an attempt lingers. The rest is for the steps that follow. */
 const lingerShareOfTimeout = 0.25;
 
@@ -80,6 +83,18 @@ export class Waiter {
       this.wakeIn(ordinaryCheckMs);
     }
     return waits;
+  }
+
+  /** Reports whether a branch may be on its way to a durable call, and would miss the cancellation. */
+  delaysInterruption(mayAllHaveLost: boolean): boolean {
+    const work = this.delivery.scope?.ordinaryWork() ?? [];
+    const hasWork = work.some(({ timerMs = 0 }) => timerMs < maxInterruptionDelayMs);
+    const idleMs = performance.now() - this.#progressAt;
+    const waits = (hasWork && idleMs < maxInterruptionDelayMs) || (mayAllHaveLost && idleMs < unseenWorkMs);
+    if (waits) {
+      this.wakeIn(ordinaryCheckMs);
+    }
+    return waits || !this.calls.isAwaited;
   }
 
   #lingerLeftMs(): number {

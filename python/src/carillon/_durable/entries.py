@@ -15,6 +15,10 @@ def is_pending(entry: Message) -> bool:
     return bool(entry["state"] == "JOURNAL_STATE_PENDING")
 
 
+def has_failed(entry: Message) -> bool:
+    return entry["state"] in ("JOURNAL_STATE_FAILED", "JOURNAL_STATE_CANCELLED")
+
+
 def kind_of(entry: Message) -> str:
     return str(entry["kind"]).removeprefix("JOURNAL_KIND_").lower()
 
@@ -25,6 +29,8 @@ class Entries:
     def __init__(self) -> None:
         self.by_name: dict[str, Message] = {}
         self.cancellation: Message | None = None
+        self.interruption: Message | None = None
+        """The cancellation with the names of its calls, once those are recorded."""
         self.last_order = 0
         self.free_entries: float = MAX_ENTRIES
         self.free_bytes: float = math.inf
@@ -49,6 +55,8 @@ class Entries:
     def _add(self, entry: Message, order: int, status: Message) -> None:
         name = entry.get("name", "")
         self._seen.update((entry["position"], entry.get("finishOrder", 0)))
+        if entry.get("interrupted"):
+            self.interruption = entry
         if kind_of(entry) == "cancellation" or (name in self.by_name and not is_pending(self.by_name[name])):
             return
         self.by_name[name] = entry

@@ -50,6 +50,8 @@ class Journal:
         """Whether the task has ended with an exception, once it is closed."""
         self.has_recorded = False
         """Whether this attempt has added to the journal."""
+        self.has_seen_failure = False
+        """Whether the task has received the failure of a step or a child."""
         self.is_repeating = "receivedOrder" in lease
         """Whether the task is only doing again what it did before its last suspension."""
         self.snoozed: Message | None = None
@@ -94,6 +96,7 @@ class Journal:
         """Remembers the unrecorded error of a function, so that a suspension cannot hide it."""
         if isinstance(error, Exception):
             self._function_errors[name] = error
+            self.has_seen_failure = True
             self.last_error = name, error, thread
 
     def suspend(self, snoozed: Message) -> None:

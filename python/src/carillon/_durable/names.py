@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from .entries import Entries, kind_of
-from .requests import Kind, Request
+from .requests import Request
 
 MAX_NAME_BYTES = 128
-_AGAIN = " (again)"
 
 
 class Names:
@@ -15,14 +14,11 @@ class Names:
         """The steps whose functions this attempt has called."""
         self._entries = entries
         self._taken: set[str] = set()
-        self._cancelled: set[tuple[Kind, str]] = set()
         self._history: list[str] = []
         self._received: dict[str, int] = {}  # the length of the history when each outcome was released
 
     def reserve(self, request: Request) -> str:
-        """Returns why a call cannot have its name, or else the empty string. It renames a call that repeats a cancelled one."""
-        if (request.kind, request.name) in self._cancelled:
-            request.name = (request.name + _AGAIN).encode()[-MAX_NAME_BYTES:].decode(errors="ignore")
+        """Returns why a call cannot have its name, or else the empty string."""
         name, entry = request.name, self._entries.by_name.get(request.name)
         if name in self._taken:
             advice = "give each call its own name"
@@ -37,16 +33,6 @@ class Names:
 
     def free(self, name: str) -> None:
         self._taken.discard(name)
-
-    def note_cancelled(self, request: Request) -> None:
-        """Lets the task repeat a call that raises Cancelled.
-
-        A step or a child then gets an entry of its own. If it finished the first one, a replay would return that instead of raising.
-        """
-        if request.kind in ("run", "child"):
-            self._cancelled.add((request.kind, request.name))
-        else:
-            self.free(request.name)
 
     def note_received(self, request: Request) -> None:
         self._received[request.name] = len(self._history)

@@ -47,7 +47,11 @@ class Request:
     """The thread that the call blocks, unless it is async."""
     state: State = State.NEW
     reply: Callable[[Reply], None] = lambda reply: None
+    may_compensate: bool = False
+    """Whether it is a step that the task has called after it had seen a failure."""
     precedes_cancellation: bool = False
+    cancelled_order: int = 0
+    """Is negative if it is about to raise Cancelled, which therefore precedes all other outcomes."""
 
     @property
     def names(self) -> list[str]:

@@ -15,8 +15,8 @@ from collections.abc import Iterable
 
 from .._outcomes import Interrupted
 from .._wire import Message
-from ..errors import Cancelled
-from .entries import is_pending, kind_of
+from .cancellation import Cancellation
+from .entries import has_failed, is_pending, kind_of
 from .journal import Failure, Journal, Suspended
 from .linger import Linger
 from .names import Names
@@ -27,7 +27,7 @@ from .store import Store
 log = logging.getLogger("carillon.worker")
 
 ORDINARY_WORK_LIMIT = 10.0
-"""For how many seconds ordinary work delays an outcome that it may affect, and work that nothing awaits delays a suspension."""
+"""For how many seconds ordinary work delays an outcome or a cancellation, and work that nothing awaits delays a suspension."""
 _LONG_POLL = 30.0
 _POLL_MARGIN = 0.1
 """How long after the end of the linger its poll may respond. Cancelling a poll costs its connection."""
@@ -58,8 +58,7 @@ class Scheduler:
         self._repeated_order = received_order
         self._unreplayed: list[int] = []  # the orders of earlier attempts' outcomes that are still ahead, the next one last
         self._progress_time = time.monotonic()
-        self._is_cancelled = self._owes_cancellation = False
-        self._cancellations: list[Cancelled] = []  # those that calls have raised, until the task has reacted with another call
+        self._cancellation = Cancellation(journal, self._entries)
         self._suspended_threads: set[int | None] = set()
         self._awaits: dict[str, None] = {}
         self._withdrawals = 0
@@ -145,6 +144,7 @@ class Scheduler:
             return self.journal.note_failure(Failure.PERMANENT, problem)
         if request.kind == "results" or request.name in self._entries.by_name:
             request.state = State.RECORDED
+        self._cancellation.admit(request)
 
     async def _observe(self) -> Activity:
         activity = Activity()
@@ -167,8 +167,8 @@ class Scheduler:
             return 0
         if self.journal.failure or not self._requests:
             return math.inf
-        if self._cancel_next_call():
-            return 0
+        if self._cancellation.repeat_if_unnoticed(self._requests):
+            self._queue = []
         order, request = self._next_outcome()
         if activity.is_settling or self._awaits_ordinary_work(order, activity):
             return self._recheck_delay()
@@ -186,7 +186,7 @@ class Scheduler:
         journal, dismissed = self.journal, list[Request]()
         if journal.failure or journal.interrupted.is_set() or journal.is_closed:
             for request in self._in_state(State.NEW, State.RECORDED):
-                is_effect = request.state is State.NEW and request.kind in ("run", "child")
+                is_effect = request.state is State.NEW and request.kind in ("run", "child") and not self._cancellation.stops(request)
                 may_begin = is_effect and not journal.has_failed and not journal.interrupted.is_set()
                 if journal.failure or not (may_begin or self._order_of(request) < math.inf):
                     dismissed.append(request)
@@ -202,27 +202,29 @@ class Scheduler:
         return [request for request in self._requests if request.state in states]
 
     def _order_of(self, request: Request) -> float:
-        """Returns the order of a call's outcome, which is infinite while it has none."""
+        """Returns the order of a call's outcome, which is infinite while it has none that the task may receive."""
+        if request.cancelled_order:
+            return request.cancelled_order
         if request.state is not State.RECORDED:
             return math.inf
         field = "position" if request.kind == "child" else "finishOrder"
-        if request.kind != "results":
-            return self._entries.by_name[request.name].get(field) or math.inf
-        return max((self._entries.by_name[name].get(field) or math.inf for name in request.children), default=0)
+        order = max((self._entries.by_name[name].get(field) or math.inf for name in request.names), default=0)
+        return order if request.kind in ("run", "child") or order < self._cancellation.position else math.inf
 
     def _next_outcome(self) -> tuple[float, Request | None]:
-        """Returns the earliest outcome that the task has asked for. The cancellation has no request."""
+        """Returns the earliest outcome that the task has asked for. The interruption has no request."""
         if not self._queue:
             self._queue = sorted(self._requests, key=self._order_of)[::-1]
         request = self._queue[-1]
-        order, cancellation = self._order_of(request), self._entries.cancellation
-        if cancellation and not self._is_cancelled and cancellation["position"] < order:
-            return cancellation["position"], None
-        return order, request
+        order = self._order_of(request)
+        return (self._cancellation.order, None) if self._cancellation.order < order else (order, request)
 
     def _awaits_ordinary_work(self, order: float, activity: Activity) -> bool:
         """Reports whether a branch may still ask for an earlier outcome, or win a race with the one that it has."""
         is_behind = bool(self._unreplayed) and self._unreplayed[-1] < order
+        if order == self._cancellation.order <= self._loaded_order:
+            _, missing = self._cancellation.match(self._requests)
+            is_behind = is_behind or bool(missing)
         may_ask = is_behind and bool(activity.work or activity.background or activity.may_grow)
         if time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT:
             return may_ask or (activity.is_deciding and order < math.inf)
@@ -255,38 +257,31 @@ class Scheduler:
         if order > self._repeated_order:
             self.journal.is_repeating = False
         if request is None:
-            return self._release_cancellation()
-        self.names.note_received(request)
-        self._end(request, [self._entries.by_name[name] for name in request.names])
+            self._cancellation.release(self._requests)
+            self._queue = []
+        elif request.cancelled_order:
+            self.names.free(request.name)
+            self._end(request, self._cancellation.error_for(request))
+        else:
+            entries = [self._entries.by_name[name] for name in request.names]
+            self.journal.has_seen_failure |= request.kind != "child" and any(map(has_failed, entries))
+            self.names.note_received(request)
+            self._end(request, entries)
 
-    def _release_cancellation(self) -> None:
-        """Interrupts the calls that are waiting, or else the next call. A function that has begun is delivered as usual."""
-        self._is_cancelled = self._owes_cancellation = True
-        for request in list(self._requests):
-            request.precedes_cancellation = True
-            if request.kind not in ("run", "child") or self._is_between_tries(request):
-                self._cancel(request)
-        if self._owes_cancellation and (unstarted := self._in_state(State.NEW)):
-            self._cancel(unstarted[0])
+    def _is_held(self, request: Request) -> bool:
+        """Reports whether a call that has no outcome waits for the interruption."""
+        return self._cancellation.stops(request) and request.state in (State.NEW, State.RECORDED)
 
-    def _cancel(self, request: Request) -> None:
-        self._owes_cancellation = False
-        self.names.note_cancelled(request)
-        self._cancellations.append(Cancelled("the job was cancelled"))
-        self._end(request, self._cancellations[-1])
-
-    def _cancel_next_call(self) -> bool:
-        """Interrupts the first call after the cancellation, if that has reached no call, or only branches that nothing has read."""
-        if not self._owes_cancellation and not self._cancellations:
-            return False
-        if not (later := [request for request in self._requests if not request.precedes_cancellation]):
-            return False
-        loops = self.journal.loops.copy().values()
-        is_unnoticed = all(any(branches.has_discarded(error) for branches in loops) for error in self._cancellations)
-        self._cancellations.clear()
-        if is_unnoticed:
-            self._cancel(later[0])
-        return is_unnoticed
+    def _interrupt(self, activity: Activity) -> float:
+        """Records the held calls, which are the only ones left, unless a branch may still add one."""
+        if self._session.recording or self._may_be_preceded(int(self._cancellation.position)):
+            return math.inf
+        is_recent = time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT
+        if is_recent and (activity.work or activity.background or activity.may_grow):
+            return self._recheck_delay()
+        self._cancellation.is_recording = True
+        self._session.record_interruption([self._cancellation.name_of(request) for request in self._requests])
+        return math.inf
 
     def _is_between_tries(self, request: Request) -> bool:
         return request.kind == "run" and request.state is State.RECORDED and is_pending(self._entries.by_name[request.name])
@@ -297,13 +292,12 @@ class Scheduler:
             return 0
         now, next_retry, has_begun = time.monotonic(), math.inf, False
         room = self._entries.free_entries - len(self._in_state(State.RUNNING)) - len(self._session.recording)
-        for request in list(self._requests):
+        if not (unheld := [request for request in self._requests if not self._is_held(request)]):
+            return self._interrupt(activity)
+        for request in unheld:
             if request.state is State.NEW:
                 has_begun |= self._begin(request, has_room=room > 0)
                 room -= 1
-            elif self._is_between_tries(request) and request.precedes_cancellation:
-                self._cancel(request)
-                return 0
             elif self._is_between_tries(request) and self._entries.deadline(request.name) <= now:
                 has_begun |= self._begin(request, has_room=True)
             elif self._is_between_tries(request):
@@ -334,13 +328,14 @@ class Scheduler:
 
     def _wait(self, activity: Activity) -> float:
         """Polls for pending outcomes while a branch can continue or the task lingers, and then suspends the task."""
-        pending = self._pending_names(self._requests)
+        unheld = {request: None for request in self._requests if not self._is_held(request)}
+        pending = self._pending_names(unheld)
         if not pending or any(request.kind != "run" for request in self._session.recording):
             return math.inf
         if self._session.unchecked.intersection(pending):  # One request for all lets the server finish them in the order of their events.
             self._session.poll(pending, 0)
             return math.inf
-        if timed := self._pending_names(request for request in activity.timed if request in self._requests):
+        if timed := self._pending_names(request for request in activity.timed if request in unheld):
             self.journal.note_failure(Failure.PERMANENT, f"the durable step {timed[0]!r} {_TIMER_ADVICE}")
             return 0
         if delay := self._busy_delay(activity):

@@ -57,7 +57,10 @@ class Session:
 
         request.state = State.RECORDING
         self.recording[request] = self.entries.last_order
-        self._start(f"the durable step {request.name!r}", record)
+        self._start(f"the durable step {request.name!r}" if request.name else "recording the interrupted calls", record)
+
+    def record_interruption(self, names: list[str]) -> None:
+        self.record(Request("results", ""), {"interruption": {"names": names}})  # The write belongs to no call.
 
     def poll(self, names: list[str], wait: float) -> None:
         """Asks for the outcomes of pending entries, unless the request in progress will do."""

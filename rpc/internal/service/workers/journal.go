@@ -98,6 +98,9 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 		if item.GetFailure() != nil && err == nil {
 			err = s.Level.RequireLevel(ctx, fsm.StepOutcomeLevel, "failure")
 		}
+		if item.GetInterruption() != nil && err == nil {
+			err = s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "interruption")
+		}
 		if err != nil {
 			results[i].Error = apierror.Item(err)
 			continue
@@ -112,6 +115,10 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fencing uint64, nowMS int64) *storagev1.JournalWrite {
 	w := &storagev1.JournalWrite{ExecutionId: item.GetExecutionId(), Fencing: fencing, Name: item.GetName(), HadRoom: item.GetHadRoom()}
 	w.WithKeyScope = item.GetWithKeyScope()
+	if interruption := item.GetInterruption(); interruption != nil {
+		parseInterruption(v, w, interruption)
+		return w
+	}
 	v.JournalName("name", w.Name)
 	switch run, sleep, wait := item.GetRun(), item.GetSleep(), item.GetWait(); {
 	case run != nil:
@@ -138,9 +145,20 @@ func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fenc
 	case item.GetChild() != nil:
 		w.Kind = storagev1.JournalKind_JOURNAL_KIND_CHILD
 	default:
-		v.Add("entry", "is required: one of run, failure, sleep, wait, child")
+		v.Add("entry", "is required: one of run, failure, sleep, wait, child, interruption")
 	}
 	return w
+}
+
+func parseInterruption(v *validate.Violations, w *storagev1.JournalWrite, interruption *carillonv1.JournalInterruption) {
+	w.Interrupted = interruption.Names
+	if w.Name != "" {
+		v.Add("name", "must be empty with interruption")
+	}
+	if len(w.Interrupted) == 0 {
+		v.Add("interruption.names", "is required: 1 to %d names of calls", limits.MaxInterruptedNames)
+	}
+	v.JournalNames("interruption.names", w.Interrupted, limits.MaxInterruptedNames)
 }
 
 // proposeWrites proposes the writes and fills in their results.

@@ -1,9 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import type { Interceptor } from "@connectrpc/connect";
-import { connect, durationFromMs, isolate } from "@carillon-scheduler/client/node";
-import type { CompleteRequest, Failed } from "@carillon-scheduler/client/v1";
+import { durationFromMs, isolate } from "@carillon-scheduler/client/node";
 import { locationOf, typeOf } from "../src/origin.js";
 import failing from "./failing.js";
 import { Queue } from "./queue.js";
@@ -33,23 +31,12 @@ const types = {
 
 for (const mode of [undefined, "process", "thread"] as const) {
   test(`a failure has its type and the line of the application, in ${mode ? `a ${mode}` : "the worker"}`, async (t) => {
-    const sent = new Map<string, Failed>();
-    const record: Interceptor = (next) => (request) => {
-      for (const { executionId, outcome } of (request.message as Partial<CompleteRequest>).items ?? []) {
-        if (outcome?.case === "failed") {
-          sent.set(executionId, outcome.value);
-        }
-      }
-      return next(request);
-    };
-    const client = connect(server.address, { interceptors: [record] });
-    const q = new Queue(t, { address: server.address, client });
+    const q = new Queue(t, server);
     void q.work(mode ? isolate(url, { mode, killAfterMs: 120_000 }) : failing);
-    t.after(() => client.close());
     for (const [name, type] of Object.entries({ ...types, ...(mode && { uncaught: "SyntaxError", exit: "Crash" }) })) {
       const id = await q.add(name, name === "timeout" ? { attemptTimeout: durationFromMs(1000) } : {});
-      await q.reaches(id, "DEAD");
-      assert.deepEqual([name, sent.get(id)?.errorType, sent.get(id)?.errorLocation], [name, type, markedLine(name)]);
+      const { errorType, errorLocation } = (await q.reaches(id, "DEAD")).attempts.at(-1)!;
+      assert.deepEqual([name, errorType, errorLocation], [name, type, markedLine(name)]);
     }
   });
 }

@@ -195,6 +195,10 @@ var fields = []Field{
 	},
 
 	{
+		Name: "at_most_once", path: "at_most_once", section: Retries, Label: "Start at most once", Control: Checkbox,
+		Hint: "Any attempt that does not succeed becomes a dead letter, even if its worker only shut down. This overrides the retry settings.",
+	},
+	{
 		Name: "max_attempts", path: "retry.max_attempts", section: Retries, Label: "Maximum attempts", Control: Line, Placeholder: "5",
 		Hint: "Including the first.",
 	},

@@ -17,7 +17,7 @@ import (
 const (
 	settings = `"id": "report", "queue": "mail", "catchUp": "CATCH_UP_ALL", "catchUpWindow": "90061.5s", "payload": "AP8=",
 		"contentType": "image/png", "labels": {"team": "a=b", " odd ": "two\nlines", "q": "\"x\""}, "headers": {"a=b": ""}, "priority": 0,
-		"fairnessKey": "k", "lease": "45s", "startDeadline": "0.250s", "retention": "604800s", "attemptTimeout": "60s",
+		"fairnessKey": "k", "lease": "45s", "startDeadline": "0.250s", "retention": "604800s", "attemptTimeout": "60s", "atMostOnce": true,
 		"retry": {"maxAttempts": 7, "firstDelay": "0s", "factorThousandths": 1001, "maxDelay": "7200s", "jitterThousandths": 0, "maxLost": 2,
 		"maxElapsed": "86400s", "strictMaxElapsed": true}`
 	recurringSettings = settings + `, "overlap": "OVERLAP_QUEUE_ONE", "strictOverlap": true, "catchUpPerMinute": 9, "pauseAfterFailures": 4`
@@ -91,6 +91,7 @@ func TestAnUpdateNamesOnlyWhatChanged(t *testing.T) {
 	}{
 		{cronJob, []string{"priority", "8"}, "priority"},
 		{cronJob, []string{"max_attempts", "", "strict_overlap", ""}, "retry.max_attempts strict_overlap"},
+		{cronJob, []string{"at_most_once", ""}, "at_most_once"},
 		{cronJob, []string{"gap", "shift"}, "schedule.cron.gap"},
 		{cronJob, []string{"dialect", "quartz"}, "schedule.cron.lines schedule.cron.dialect"},
 		{cronJob, []string{"zone", "UTC"}, "schedule.cron.zone schedule.cron.start schedule.cron.end"},

@@ -1,5 +1,5 @@
 // Dead letters: their groups, and requeuing or purging them in bulk.
-import { MARKUP, expect, test as base } from "./fixtures.js";
+import { MARKUP, expect, test as base, unfoldFilters } from "./fixtures.js";
 
 const test = base.extend({
   /** Makes one dead letter for each error. */
@@ -50,6 +50,7 @@ test("a purge takes one group or all that the filters match, after a preview", a
   await page.getByRole("button", { name: "Purge 1 dead letter" }).click();
   await expect(page.getByRole("heading", { name: "3 dead letters" })).toBeVisible();
 
+  await unfoldFilters(page);
   await page.getByLabel("Error contains").fill("billing");
   await page.keyboard.press("Enter");
   await expect(page).toHaveURL(/error=billing/);
@@ -64,7 +65,7 @@ test("a purge takes one group or all that the filters match, after a preview", a
   await expect(page.getByRole("heading", { name: /No dead letters of .* match/ })).toBeVisible();
   expect(await deadErrors()).toEqual(["HTTP 503 from mail"]);
 
-  await page.getByLabel("Died before").fill(MARKUP);
+  await page.getByLabel("Before").fill(MARKUP);
   await page.keyboard.press("Enter");
   await expect(page.getByRole("alert")).toContainText("neither a time");
 });

@@ -1,17 +1,17 @@
 // Why work waits: explanations, the warning about workers, and pause rules.
-import { MARKUP, expect, test } from "./fixtures.js";
+import { MARKUP, expect, findings, test } from "./fixtures.js";
 
 test("a waiting job and its execution name each cause and its command", async ({ page, open, api, queue, createJob, work, refresh, checkPage }) => {
   await createJob({ id: "report" });
   await open("job", { id: "report" });
   await expect(page.locator(".explanation")).toContainText(`carillon work --queue ${queue} -- COMMAND`);
   await open("");
-  await page.locator("#unserved").getByRole("link", { name: queue }).click();
+  await (await findings(page)).getByRole("link", { name: queue }).click();
   await expect(page.getByRole("heading", { level: 1 })).toContainText(queue);
 
   await work();
   await open("");
-  await expect(page.locator("#unserved").getByRole("link", { name: queue })).toHaveCount(0);
+  await expect((await findings(page)).getByRole("link", { name: queue })).toHaveCount(0);
   await open("workers", { queue });
   await expect(page.getByRole("row", { name: "worker-1" })).toContainText("Busy");
 

@@ -11,6 +11,9 @@ export { expect };
 /** Text that adds an element to a page that fails to escape it. checkPage and the end of each test look for that element. */
 export const MARKUP = `"'></textarea><img class=injected src=x onerror=alert(1)><script>alert(1)</script>`;
 
+/** The screen on which every page must be usable. */
+export const PHONE = { width: 390, height: 844 };
+
 const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 const LOCAL_HOST = /^(127\.0\.0\.1|localhost|\w+\.test)$/;
@@ -23,6 +26,18 @@ export async function signIn(page, consoleURL, token) {
   await page.getByLabel("Token").fill(token);
   await page.getByRole("button", { name: "Sign in" }).click();
   await expect(page.getByRole("button", { name: "Sign out" })).toBeVisible();
+}
+
+/** Returns everything that the overview says needs attention. The queues of other tests may have pushed some of it out of sight. */
+export async function findings(page) {
+  await page.locator("#attention details").evaluateAll((folded) => folded.forEach((details) => (details.open = true)));
+  return page.locator("#attention .finding");
+}
+
+/** Opens "More filters", if the page has them and they are not open yet. */
+export async function unfoldFilters(page) {
+  const closed = page.locator("details:not([open])").getByText("More filters");
+  if (await closed.count()) await closed.click();
 }
 
 /**
@@ -42,6 +57,23 @@ function exposeRefreshTimer() {
     const timer = setTimer(window.refreshNow, ms);
     return timer;
   };
+}
+
+/**
+ * Runs in a page, and describes what a visitor could read only by scrolling sideways, or not at all. The menu, the graph of a workflow
+ * and a hex dump scroll by design.
+ */
+export function findOverflow() {
+  const width = document.documentElement.clientWidth;
+  const found = document.documentElement.scrollWidth > width ? ["the page scrolls sideways"] : [];
+  for (const element of document.querySelectorAll("main *, header *")) {
+    if (element.closest(".step-graph, .binary, .clip > *") || !element.checkVisibility()) continue;
+    const { left, right } = element.getBoundingClientRect();
+    const scrolls = element.matches(".scroll") && element.scrollWidth > element.clientWidth;
+    const isClipped = element.closest(".feed li > *") !== null;
+    if (scrolls || (!isClipped && (left < 0 || right > width))) found.push(element.outerHTML.slice(0, 120));
+  }
+  return found.slice(0, 5);
 }
 
 export const test = base.extend({
@@ -154,9 +186,9 @@ export const test = base.extend({
       await audit({});
 
       const size = page.viewportSize();
-      await page.setViewportSize({ width: 375, height: 700 });
+      await page.setViewportSize(PHONE);
       await save("narrow");
-      expect.soft(await page.evaluate(() => document.documentElement.scrollWidth), "the width on a narrow screen").toBeLessThanOrEqual(375);
+      expect.soft(await page.evaluate(findOverflow), `what does not fit on a phone in ${name}`).toEqual([]);
       await page.setViewportSize(size);
       await page.evaluate(() => sessionStorage.removeItem("carillon-paused"));
     }),

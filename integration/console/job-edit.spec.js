@@ -251,3 +251,19 @@ test.describe("without JavaScript", () => {
     expect((await api("JobService/ListJobs", { tenant })).jobs ?? []).toEqual([]);
   });
 });
+
+test("a job is set to start at most once, and back", async ({ page, open, api, tenant, createJob }) => {
+  const save = async (isSet) => {
+    await open("job-edit", { id: "payout" });
+    const option = page.getByLabel("Start at most once");
+    if (!(await option.isVisible())) await page.getByText("Retries and timeouts").click();
+    await option.setChecked(isSet);
+    await page.getByRole("button", { name: "Save changes" }).click();
+    await expect(page.getByRole("heading", { level: 1 })).toContainText("payout");
+    await expect(page.getByRole("definition").filter({ hasText: "At most once" })).toHaveCount(Number(isSet));
+    expect((await api("JobService/GetJob", { tenant, id: "payout" })).job.atMostOnce ?? false).toBe(isSet);
+  };
+  await createJob({ id: "payout", schedule: { delay: "86400s" } });
+  await save(true);
+  await save(false);
+});

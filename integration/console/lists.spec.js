@@ -1,5 +1,5 @@
 // The lists of jobs and executions, and the search box.
-import { MARKUP, expect, test } from "./fixtures.js";
+import { MARKUP, expect, test, unfoldFilters } from "./fixtures.js";
 
 const later = { delay: "86400s" };
 const tab = (page, name) => page.getByRole("navigation", { name: "State" }).getByRole("link", { name, exact: true });
@@ -7,6 +7,7 @@ const rows = (page) => page.locator("tbody tr");
 const jobIDs = (page) => page.locator("tbody th > a");
 
 async function filter(page, values) {
+  await unfoldFilters(page);
   for (const [label, value] of Object.entries(values)) await page.getByLabel(label, { exact: true }).fill(value);
   await Promise.all([page.waitForEvent("load"), page.getByRole("button", { name: "Filter" }).click()]);
 }
@@ -58,7 +59,7 @@ test("the pages of a list have 50 rows and show each once", async ({ page, open,
   await api("JobService/BatchCreateJobs", { items });
   for (const name of ["jobs", "executions"]) {
     const ids = page.getByRole("link", { name: /^job-\d+$/ });
-    await open(name, { queue });
+    await open(name, { queue, state: name === "jobs" ? "" : "pending" });
     const first = await ids.allTextContents();
     expect(first).toHaveLength(50);
     await page.getByRole("link", { name: "Next page" }).click();
@@ -102,24 +103,30 @@ test("executions are listed by state, and a viewer sees no errors", async ({ pag
   await tab(page, "All").click();
   await expect(rows(page)).toHaveCount(6);
   await checkPage("executions");
-  const expected = { Waiting: "reminder", Ready: "run now", Running: "worker-7", Retrying: "connection reset", Succeeded: "sent", Dead: MARKUP };
-  for (const [name, text] of Object.entries(expected)) {
+  await expect(page.getByRole("navigation", { name: "State" }).getByRole("link")).toHaveText(["All", "Pending", "Running", "Finished", "Failures"]);
+  for (const [name, states] of Object.entries({ Pending: [/Ready/, /Retrying/, /Waiting/], Running: [/Running/], Finished: [/Dead/, /Succeeded/] })) {
     await tab(page, name).click();
     await expect(tab(page, name)).toHaveAttribute("aria-current", "page");
+    await expect(rows(page)).toHaveText(states);
+  }
+  const expected = { Waiting: "reminder", Ready: "run now", Running: "worker-7", Retrying: "connection reset", Succeeded: "sent", Dead: MARKUP };
+  for (const [name, text] of Object.entries(expected)) {
+    await Promise.all([page.waitForEvent("load"), page.getByLabel("State", { exact: true }).last().selectOption(name.toLowerCase())]);
     await expect(rows(page)).toHaveText([new RegExp(name)]);
     await expect(rows(page)).toContainText(text);
   }
   await filter(page, { "Error contains": "550" });
   await expect(rows(page)).toHaveCount(1);
-  await filter(page, { "Died before": "1h ago" });
+  await filter(page, { Before: "1h ago" });
   await expect(page.getByRole("heading", { name: "Nothing matches" })).toBeVisible();
-  await filter(page, { "Died before": "yesterday" });
+  await filter(page, { Before: "yesterday" });
   await expect(page.getByRole("alert")).toContainText("neither a time");
 
   await open("executions", { label: "team=mail" });
   await expect(rows(page)).toHaveText([/bounced/, /sent/]);
   await open("executions", { job: "reminder" });
   await expect(rows(page)).toHaveCount(2);
+  await unfoldFilters(page);
   await page.getByLabel("Started by").selectOption("Run now");
   await filter(page, {});
   await expect(rows(page)).toHaveText([/Ready/]);
@@ -183,16 +190,36 @@ test("finished executions and jobs are listed newest first, and recurring jobs o
   await createJob({ id: "yearly", schedule: { cron: { lines: ["0 0 1 1 *"] } } });
   const ids = page.getByRole("link", { name: /^([abc]|yearly)$/ });
   await open("executions");
-  await page.getByLabel("Order").selectOption("newest");
-  await page.getByLabel("Handler").fill("email");
-  await page.getByLabel("Finished since").fill("1h ago");
-  await page.keyboard.press("Enter");
+  await expect(ids).toHaveText(["b", "c", "a"]);
+  await filter(page, { Task: "email", Since: "1h ago" });
   await expect(ids).toHaveText(["b", "a"]);
   await checkPage("executions-newest");
+  await open("executions", { handler: "invoice", order: "newest" });
+  await expect(ids).toHaveText(["c"]);
   await open("executions", { before: "1h ago" });
   await expect(page.getByRole("heading", { name: "Nothing matches" })).toBeVisible();
   await open("jobs", { order: "newest" });
   await expect(ids).toHaveText(["yearly", "b", "c", "a"]);
   await page.getByRole("link", { name: "Recurring" }).click();
   await expect(ids).toHaveText(["yearly"]);
+});
+
+test("a long list begins with what is unfinished, and continues with the latest", async ({ page, open, api, tenant, createJob, work, checkPage }) => {
+  await createJob({ id: "report", schedule: { cron: { lines: ["0 0 1 1 *"] } }, headers: { handler: "reports.build" } });
+  const ids = [];
+  for (let i = 0; i < 52; i++) {
+    await api("JobService/TriggerJob", { tenant, id: "report" });
+    ids.unshift((await work({ succeeded: {} })).executionId);
+  }
+  await api("JobService/TriggerJob", { tenant, id: "report" });
+  const running = (await work()).executionId;
+  const listed = async () => (await jobIDs(page).evaluateAll((links) => links.map((a) => new URL(a.href).searchParams.get("id"))));
+  for (const query of [{}, { task: "reports.build" }, { job: "report" }]) {
+    await open("executions", query);
+    await expect(rows(page).nth(1)).toContainText(/reports\.build.*Succeeded.*\d m?s/s);
+    const first = await listed();
+    if (!query.job && !query.task) await checkPage("executions-long");
+    await Promise.all([page.waitForEvent("load"), page.getByRole("link", { name: "Next page" }).click()]);
+    expect([...first, ...(await listed())]).toEqual([running, ...ids]);
+  }
 });

@@ -1,5 +1,5 @@
 // A stalled sequence, from its queue and its key to its release.
-import { MARKUP, expect, test } from "./fixtures.js";
+import { MARKUP, expect, findings, test } from "./fixtures.js";
 
 test("a stalled sequence is found by its key and released in order", async ({ page, open, queue, api, createJob, work, checkPage }) => {
   const key = "account-42";
@@ -21,7 +21,7 @@ test("a stalled sequence is found by its key and released in order", async ({ pa
   await open("queues");
   await expect(page.getByRole("row", { name: queue })).toContainText(/Stalled sequence\s+2 blocked/);
   await open("");
-  await page.locator("#stalled").getByRole("link", { name: queue }).click();
+  await (await findings(page)).getByRole("link", { name: queue }).click();
   await expect(heading).toContainText("Stalled sequence");
   await page.getByRole("link", { name: ids[2] }).click();
   await expect(page.getByRole("definition").filter({ hasText: `2 jobs: ${ids[3]}, ${ids[4]}` })).toBeVisible();

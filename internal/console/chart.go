@@ -27,11 +27,13 @@ type chart struct {
 	Format func(float64) string
 	// Notes, if not nil, has a further line for the tooltip of each interval.
 	Notes []string
+	// Incomplete, if not nil, marks the intervals whose values may be too low. They are shaded.
+	Incomplete []bool
 }
 
 type series struct {
 	Name string
-	// Tone is the color: "accent", "good", "warn", "bad" or "violet".
+	// Tone is the color: "accent", "good", "warn", "bad", "violet" or "neutral".
 	Tone string
 	// Values has NaN where there is no measurement.
 	Values []float64
@@ -201,8 +203,14 @@ func (c chart) tooltip(i int) string {
 	if c.Notes != nil && c.Notes[i] != "" {
 		lines = append(lines, c.Notes[i])
 	}
+	if c.IsIncomplete(i) {
+		lines = append(lines, "Runs may be missing")
+	}
 	return strings.Join(lines, "\n")
 }
+
+// IsIncomplete reports whether an interval is shaded.
+func (c chart) IsIncomplete(i int) bool { return c.Incomplete != nil && c.Incomplete[i] }
 
 func percent(share float64) string { return strconv.FormatFloat(100*share, 'f', 2, 64) + "%" }
 

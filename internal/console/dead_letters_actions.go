@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -23,8 +22,38 @@ type deadLetterAction struct {
 	verb, past, effect, skipped string
 	isDestructive               bool
 	options                     []fact
-	// run starts the task or reports its progress. Exactly one argument is set.
-	run func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter, sequence *v1.DeadLetterSequenceFilter) (*v1.Task, error)
+	// run starts the task or reports its progress.
+	run func(s deadTarget) (*v1.Task, error)
+}
+
+// deadTarget selects the dead letters of a requeue or a purge. Exactly one field is set.
+type deadTarget struct {
+	where    *v1.ExecutionFilter
+	filter   *v1.DeadLetterFilter
+	group    *v1.DeadLetterGroupFilter
+	sequence *v1.DeadLetterSequenceFilter
+}
+
+// newDeadTarget uses the field "where" only if no other can express the filter, because a cluster refuses that field until its upgrade
+// to 0.5.0 is finalized.
+func newDeadTarget(where *v1.ExecutionFilter) deadTarget {
+	filter := &v1.DeadLetterFilter{
+		Tenant: where.Tenant, Queue: where.Queue, JobId: where.JobId, ErrorContains: where.ErrorContains, Reason: where.DeadReason,
+		DeadBefore: where.Before,
+	}
+	expressed := &v1.ExecutionFilter{
+		Tenant: filter.Tenant, Queue: filter.Queue, JobId: filter.JobId, ErrorContains: filter.ErrorContains, DeadReason: filter.Reason,
+		Before: filter.DeadBefore, State: states(stateDead), Group: where.Group, SequenceKey: where.SequenceKey,
+	}
+	switch {
+	case !proto.Equal(where, expressed):
+		return deadTarget{where: where}
+	case where.SequenceKey != "":
+		return deadTarget{sequence: &v1.DeadLetterSequenceFilter{Key: where.SequenceKey, GroupId: where.Group, Filter: filter}}
+	case where.Group != "":
+		return deadTarget{group: &v1.DeadLetterGroupFilter{Id: where.Group, Filter: filter}}
+	}
+	return deadTarget{filter: filter}
 }
 
 func requeueDeadLetters(r *request) error {
@@ -32,9 +61,10 @@ func requeueDeadLetters(r *request) error {
 		verb: "Requeue", past: "requeued", effect: "Each becomes ready again in its own queue, with a full set of attempts.",
 		skipped: "The others were already handled or could not be requeued.",
 		options: []fact{{currentDefinitionField, "Use the current definition of each job, including its queue"}},
-		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter, sequence *v1.DeadLetterSequenceFilter) (*v1.Task, error) {
+		run: func(s deadTarget) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
-				Filter: filter, Group: group, Sequence: sequence, RequestId: r.requestID(), RequestedBy: r.actorName(),
+				Where: s.where, Filter: s.filter, Group: s.group, Sequence: s.sequence,
+				RequestId: r.requestID(), RequestedBy: r.actorName(),
 				UseCurrentDefinition: r.value(currentDefinitionField) != "",
 			})
 			return res.GetTask(), err
@@ -46,55 +76,39 @@ func purgeDeadLetters(r *request) error {
 	return deadLetterAction{
 		verb: "Purge", past: "purged", isDestructive: true, skipped: "The others were already handled.",
 		effect: "They are deleted with their attempts, and so are their one-time jobs and payloads. This cannot be undone.",
-		run: func(filter *v1.DeadLetterFilter, group *v1.DeadLetterGroupFilter, sequence *v1.DeadLetterSequenceFilter) (*v1.Task, error) {
+		run: func(s deadTarget) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.PurgeDeadLetters, &v1.PurgeDeadLettersRequest{
-				Filter: filter, Group: group, Sequence: sequence, RequestId: r.requestID(), RequestedBy: r.actorName(),
+				Where: s.where, Filter: s.filter, Group: s.group, Sequence: s.sequence,
+				RequestId: r.requestID(), RequestedBy: r.actorName(),
 			})
 			return res.GetTask(), err
 		},
 	}.serve(r)
 }
 
-// formatCutoff writes a time for the parameter "before" without losing its milliseconds.
-func formatCutoff(t *timestamppb.Timestamp) string { return t.AsTime().Format(time.RFC3339Nano) }
-
 func (a deadLetterAction) serve(r *request) error {
-	req, err := readDeadFilter(r)
+	where, err := readDeadFilter(r)
 	if err != nil {
 		return err
 	}
 	if !r.isConfirmed() {
-		return a.preview(r, req)
+		return a.preview(r, where)
 	}
 	previewed, err := strconv.ParseUint(r.value("previewed"), 10, 64)
-	if err != nil || req.DeadBefore == nil || r.requestID() == "" {
+	if err != nil || where.Before == nil || r.requestID() == "" {
 		return badInput("the confirmation does not say which dead letters were previewed")
 	}
-	filter := &v1.DeadLetterFilter{
-		Tenant: r.tenant, Queue: req.Queue, JobId: req.JobId, ErrorContains: req.ErrorContains, Reason: req.Reason, DeadBefore: req.DeadBefore,
-	}
-	var group *v1.DeadLetterGroupFilter
-	var sequence *v1.DeadLetterSequenceFilter
-	if req.SequenceKey != "" {
-		filter, sequence = nil, &v1.DeadLetterSequenceFilter{Key: req.SequenceKey, GroupId: req.Group, Filter: filter}
-	} else if req.Group != "" {
-		filter, group = nil, &v1.DeadLetterGroupFilter{Id: req.Group, Filter: filter}
-	}
-	task, err := a.run(filter, group, sequence)
+	task, err := a.run(newDeadTarget(where))
 	if err != nil {
 		return err
 	}
 	if !task.Finished {
-		return r.confirm(confirmation{
-			Title: "The " + strings.ToLower(a.verb) + " is still running", Button: "Check its progress",
-			Text:  []string{"It continues if you leave this page, and after a restart."},
-			Facts: []fact{{"Examined", formatCount(task.SeenCount)}, {"Done", formatCount(task.DoneCount)}},
-		})
+		return r.reportProgress(task)
 	}
 	// The page of a group would now be empty, so the action leads to the list of groups.
 	address := r.back(r.link("dead-letters"))
 	if strings.HasPrefix(address, "dead-letter-group") {
-		address = r.link("dead-letters", "queue", req.Queue)
+		address = r.link("dead-letters", "queue", where.Queue)
 	}
 	if task.DoneCount < previewed {
 		return r.done(address, "%s of %s %s. %s", formatCount(task.DoneCount), plural(previewed, "dead letter"), a.past, a.skipped)
@@ -104,8 +118,8 @@ func (a deadLetterAction) serve(r *request) error {
 
 // preview counts the dead letters and asks for confirmation. It pins the time of the last one, so that the action leaves later ones
 // alone, and a new request id, so that each preview can be carried out only once.
-func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) error {
-	res, err := call(r, r.api.Backlog.GroupDeadLetters, req)
+func (a deadLetterAction) preview(r *request, where *v1.ExecutionFilter) error {
+	res, err := call(r, r.api.Backlog.GroupDeadLetters, &v1.GroupDeadLettersRequest{Where: where, CountAll: r.value("count") == "all"})
 	if err != nil {
 		return err
 	}
@@ -117,12 +131,13 @@ func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) e
 		}
 		return r.confirm(c)
 	}
+	where.Before = res.DeadBefore
 	amount := plural(res.Count, "dead letter")
 	c := confirmation{
 		Title: fmt.Sprintf("%s %s?", a.verb, amount), Button: a.verb + " " + amount, IsDestructive: a.isDestructive, Checkboxes: a.options,
 		Text:   []string{a.effect, "Executions that become dead letters after this preview are left alone."},
-		Facts:  deadLetterFacts(r, req, res),
-		Fields: pairs("before", formatCutoff(res.DeadBefore), "previewed", strconv.FormatUint(res.Count, 10), requestIDField, rand.Text()),
+		Facts:  deadLetterFacts(r, res),
+		Fields: pairs(append(pinTimes(where), "previewed", strconv.FormatUint(res.Count, 10), requestIDField, rand.Text())...),
 	}
 	if res.Incomplete {
 		c.Title, c.Button = a.verb+" an unknown number of dead letters?", a.verb+" all that match"
@@ -138,20 +153,17 @@ func (a deadLetterAction) preview(r *request, req *v1.GroupDeadLettersRequest) e
 }
 
 // deadLetterFacts describes a selection and its largest groups.
-func deadLetterFacts(r *request, req *v1.GroupDeadLettersRequest, res *v1.GroupDeadLettersResponse) []fact {
-	facts := []fact{{"Tenant", r.tenant}, {"Queue", cmp.Or(req.Queue, "Any")}}
-	for _, f := range []fact{{"Job", req.JobId}, {"Sequence", req.SequenceKey}, {"Error contains", req.ErrorContains}, {"Reason", badgeOf(req.Reason).Label}} {
-		if f.Value != "" {
-			facts = append(facts, f)
-		}
-	}
-	facts = append(facts, fact{"Died no later than", r.formatTime(res.DeadBefore.AsTime())})
+func deadLetterFacts(r *request, res *v1.GroupDeadLettersResponse) []fact {
+	facts := append(filterFacts(r), fact{"Died no later than", r.formatTime(res.DeadBefore.AsTime())})
 	others, orMore := res.Count, ""
 	if res.Incomplete {
 		orMore = "+"
 	}
 	for _, g := range res.Groups[:min(len(res.Groups), maxPreviewedGroups)] {
 		cause := cmp.Or(truncate(200, g.Pattern), "No error message")
+		if g.ErrorLocation != "" {
+			cause += " at " + g.ErrorLocation
+		}
 		if g.Redacted {
 			cause = "Hidden"
 		}

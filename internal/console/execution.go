@@ -125,7 +125,7 @@ func executionPage(r *request) error {
 func attemptRows(e *v1.Execution, p protection) (rows []attemptRow) {
 	for _, a := range slices.Backward(e.Attempts) {
 		row := attemptRow{Attempt: a, Status: badgeOf(a.Outcome).because(attemptReasons[a.Outcome]), RunTime: formatElapsed(a.StartTime, a.EndTime)}
-		row.Failure = errorText{ID: fmt.Sprintf("error-%d-%d", a.FencingNumber, a.Outcome), Text: a.Error}
+		row.Failure = errorText{ID: fmt.Sprintf("error-%d-%d", a.FencingNumber, a.Outcome), Text: a.Error}.WithCause(a)
 		if a.Outcome == v1.Outcome_OUTCOME_SNOOZED && e.HasJournal {
 			row.Status.Reason = "The handler began to sleep or wait, which is not a failure."
 		} else if a.Outcome != v1.Outcome_OUTCOME_UNSPECIFIED && a.Outcome != v1.Outcome_OUTCOME_SUCCEEDED {

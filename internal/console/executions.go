@@ -3,225 +3,181 @@ package console
 import (
 	"cmp"
 	"slices"
-	"time"
+	"strings"
 
 	"connectrpc.com/connect"
-	"google.golang.org/protobuf/types/known/timestamppb"
+	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// failuresTab is the value of the parameter "state" that lists failed attempts instead of executions.
-const failuresTab = "failures"
-
-// suspendedTab is the value that lists suspended executions, which the tab of their state RETRYING leaves out.
-const suspendedTab = "suspended"
+const (
+	// anyOrder is the value of the parameter "order" that lists executions as they are stored, which reaches beyond the event log.
+	anyOrder = "any"
+	// maxActiveRows limits the unfinished executions above a list of finished ones.
+	maxActiveRows = 5
+	// waitingPhase begins the page tokens of pending executions once those that are due have been listed.
+	waitingPhase = "waiting:"
+)
 
 // executionList is the data of the page "executions".
 type executionList struct {
 	listing
-	// Empty explains a list that has no rows although it has no filters.
-	Empty      string
+	Choice     stateChoice
 	Executions []executionRow
-	// Failures is set on the tab of failed attempts.
-	IsFailures  bool
-	Failures    []*v1.Failure
-	IsDead      bool
-	isSuspended bool
-}
-
-// executionRow is an execution with the event that matters most in its state, such as "Started", and that event's time.
-type executionRow struct {
-	*v1.Execution
-	Event     string
-	EventTime *timestamppb.Timestamp
-	// Origin says what created the execution, unless the schedule did.
-	Origin string
-	// LastWorker ran the latest attempt. By default, the name of a worker begins with its host.
-	LastWorker string
-}
-
-var emptyExecutionLists = map[v1.ExecutionState]string{
-	v1.ExecutionState_EXECUTION_STATE_UNSPECIFIED: "Each run of a job appears here, until its retention period ends.",
-	v1.ExecutionState_EXECUTION_STATE_WAITING:     "No one-time job is waiting for its time. The next runs of recurring jobs are under Upcoming.",
-	v1.ExecutionState_EXECUTION_STATE_READY:       "Nothing is waiting for a worker.",
-	v1.ExecutionState_EXECUTION_STATE_LEASED:      "No worker is running anything right now.",
-	v1.ExecutionState_EXECUTION_STATE_RETRYING:    "Nothing is waiting for another attempt.",
-	v1.ExecutionState_EXECUTION_STATE_BLOCKED:     "Nothing is waiting for an earlier job of its sequence.",
-	v1.ExecutionState_EXECUTION_STATE_RUNNING:     "No workflow run is in progress.",
-	v1.ExecutionState_EXECUTION_STATE_SUCCEEDED:   "Successful executions appear here until their retention period ends.",
-	v1.ExecutionState_EXECUTION_STATE_DEAD:        "Nothing has run out of attempts or failed permanently.",
-	v1.ExecutionState_EXECUTION_STATE_CANCELLED:   "Executions that were cancelled, or whose job was deleted, appear here.",
-	v1.ExecutionState_EXECUTION_STATE_EXPIRED:     "Executions that did not start before their start deadline appear here.",
-	v1.ExecutionState_EXECUTION_STATE_SKIPPED:     "Skipped one-time jobs appear here. A recurring job's skipped runs are on its own page.",
+	// OmitsUnfinished means that Executions has only finished ones although all were requested. Active then has a few of the others.
+	OmitsUnfinished bool
+	Active          []executionRow
+	// Failures is set instead on the tab of failed attempts.
+	IsFailures bool
+	Failures   []*v1.Failure
+	Selection  selection
+	// Grouped is the address of the same dead letters in groups.
+	Grouped string
 }
 
 func executionsPage(r *request) error {
-	list := executionList{IsFailures: r.value("state") == failuresTab, isSuspended: r.value("state") == suspendedTab}
-	var state v1.ExecutionState
-	var err error
-	if list.isSuspended {
-		state = v1.ExecutionState_EXECUTION_STATE_RETRYING
-	} else if !list.IsFailures {
-		state, err = enumFilter[v1.ExecutionState](r.value("state"), "state")
-	}
-	list.addStateTabs(r, state, !list.IsFailures && !list.isSuspended)
-	list.addTab(r, "Suspended", suspendedTab, list.isSuspended)
-	list.addTab(r, "Recent failures", failuresTab, list.IsFailures)
-	if list.IsFailures {
-		err = list.readFailures(r)
+	choice, stateErr := parseStateChoice(r.value("state"))
+	where, filterErr := readExecutionFilter(r, choice)
+	list := &executionList{Choice: choice, IsFailures: choice.Value == failedAttempts, Selection: newSelection(r, "state", choice.Value)}
+	list.addStateChoices(r, choice)
+	list.addExecutionFilters(r)
+	list.pinned = pinTimes(where)
+	list.offerActions(r)
+	err := cmp.Or(stateErr, filterErr)
+	if err == nil && list.IsFailures {
+		err = list.readFailures(r, where)
 	} else if err == nil {
-		err = list.readExecutions(r, state)
+		err = list.readExecutions(r, where)
 	}
-	return list.render(r, "executions", "Executions", &list, err)
+	return list.render(r, "executions", "Executions", list, err)
 }
 
-func (l *executionList) readExecutions(r *request, state v1.ExecutionState) error {
-	l.Empty, l.IsDead = emptyExecutionLists[state], state == v1.ExecutionState_EXECUTION_STATE_DEAD
-	req := &v1.ListExecutionsRequest{
-		Tenant: r.tenant, State: state, WithSummary: true,
-		JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
-		Label: l.labelFilter(r),
+func (l *executionList) offerActions(r *request) {
+	s, state := &l.Selection, l.Choice.Value
+	s.CanRequeue = state == "dead" || state == failingExecutions
+	s.CanPurge = state == "dead"
+	s.CanRetry = state == "retrying" || state == failingExecutions
+	s.CanCancel = l.Choice.isUnfinished() || state == failingExecutions
+	if state == "dead" {
+		l.Grouped = s.link(r, "dead-letters", "state", "")
 	}
-	l.filterSuspended(req)
-	var kindErr, deadErr, periodErr error
-	req.Kind, kindErr = enumFilter[v1.ExecutionKind](l.filter(r, listFilter{
-		Name: "kind", Label: "Started by",
-		Options: []fact{{"Anything", ""}, {"Schedule", "schedule"}, {"Run now", "trigger"}, {"Backfill", "backfill"}, {"Workflow run", "step"}},
-	}), "kind")
-	if l.IsDead {
-		deadErr = l.filterDeadLetters(r, req)
+}
+
+func (l *executionList) readExecutions(r *request, where *v1.ExecutionFilter) error {
+	hasOrder := !l.Choice.isUnfinished() && !where.Failing
+	if hasOrder {
+		l.filter(r, listFilter{Name: "order", Label: "Order", IsFolded: true, Options: []fact{{"Newest first", ""}, {"Any", anyOrder}}})
 	}
-	if r.can(access.ReadPayloads, r.tenant, access.Any) || r.value("handler") != "" {
-		req.Handler = l.filter(r, listFilter{Name: "handler", Label: "Handler"})
+	var executions []*v1.Execution
+	var err error
+	if hasOrder && r.value("order") != anyOrder {
+		executions, err = l.readNewest(r, where)
+	} else {
+		executions, err = l.readStored(r, where)
 	}
-	if state == v1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || state >= v1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
-		periodErr = l.filterFinished(r, req)
+	l.Executions = executionRows(r, executions)
+	if !l.IsNewestFirst {
+		slices.SortStableFunc(l.Executions, compareRows)
 	}
-	if err := cmp.Or(kindErr, deadErr, periodErr); err != nil {
-		return err
-	}
-	executions, err := fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
-		req.PageToken, req.PageSize = token, size
-		res, err := listExecutions(r, req)
-		l.noteReach(res)
-		return res.GetExecutions(), res.GetNextPageToken(), err
-	})
-	for _, e := range executions {
-		l.Executions = append(l.Executions, newExecutionRow(e))
-	}
-	// What has yet to run is listed in the order in which it will, and the rest with the latest first.
-	order := -1
-	if state == v1.ExecutionState_EXECUTION_STATE_WAITING || state == v1.ExecutionState_EXECUTION_STATE_READY ||
-		state == v1.ExecutionState_EXECUTION_STATE_RETRYING || state == v1.ExecutionState_EXECUTION_STATE_BLOCKED {
-		order = 1
-	}
-	slices.SortStableFunc(l.Executions, func(a, b executionRow) int { return order * compareTimes(a.EventTime, b.EventTime) })
 	return err
 }
 
-// filterSuspended divides the state RETRYING between its own tab and that of suspended executions.
-func (l *executionList) filterSuspended(req *v1.ListExecutionsRequest) {
-	if req.State == v1.ExecutionState_EXECUTION_STATE_RETRYING {
-		req.Suspended = new(l.isSuspended)
+// readStored reads a page in the order of storage. Executions that are not due yet come last, because there can be very many.
+func (l *executionList) readStored(r *request, where *v1.ExecutionFilter) ([]*v1.Execution, error) {
+	isPhased := len(where.State) > 1 && slices.Contains(where.State, stateWaiting)
+	return fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
+		token, isWaiting := strings.CutPrefix(token, waitingPhase)
+		req := &v1.ListExecutionsRequest{Where: proto.CloneOf(where), PageToken: token, PageSize: size, WithSummary: true}
+		if isPhased {
+			req.Where.State = slices.DeleteFunc(req.Where.State, func(s v1.ExecutionState) bool { return (s == stateWaiting) != isWaiting })
+		}
+		res, err := call(r, r.api.Executions.ListExecutions, req)
+		next := res.GetNextPageToken()
+		if isPhased && isWaiting == (next != "") {
+			next = waitingPhase + next
+		}
+		return res.GetExecutions(), next, err
+	})
+}
+
+// readNewest reads a page with the latest executions first. The API has that order for all the executions of one job, and otherwise
+// for finished ones as far back as the event log. A list that fits on one page needs neither, and is sorted here.
+func (l *executionList) readNewest(r *request, where *v1.ExecutionFilter) ([]*v1.Execution, error) {
+	if r.value(pageTokenField) == "" {
+		res, err := call(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{Where: where, PageSize: listPageSize, WithSummary: true})
+		if err != nil || res.NextPageToken == "" {
+			l.IsFirst = true
+			return res.GetExecutions(), err
+		}
+		if r.caller.isStale.Load() { // an isolated node cannot read the leaders' event logs
+			l.pinned = append(l.pinned, "order", anyOrder)
+			return l.readStored(r, where)
+		}
 	}
-	if l.isSuspended {
-		l.Empty = "No handler is sleeping, or waiting for a signal or a child."
+	l.IsNewestFirst, l.searchesLong = true, true
+	if where.JobId != "" && where.Kind != v1.ExecutionKind_EXECUTION_KIND_STEP {
+		return l.readHistory(r, where)
+	}
+	executions, err := fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
+		req := &v1.ListExecutionsRequest{Where: where, NewestFirst: true, PageToken: token, PageSize: size, WithSummary: true}
+		res, err := call(r, r.api.Executions.ListExecutions, req)
+		l.noteReach(res)
+		return res.GetExecutions(), res.GetNextPageToken(), err
+	})
+	if l.KnownFrom != nil {
+		l.Unordered = r.here(append(l.pinned, "order", anyOrder, "before", formatCutoff(l.KnownFrom))...)
+	}
+	if err == nil && l.IsFirst && l.Choice.Value == "" && where.Since == nil && where.Before == nil {
+		l.OmitsUnfinished = true
+		err = l.readActive(r, where)
+	}
+	return executions, err
+}
+
+func (l *executionList) readHistory(r *request, where *v1.ExecutionFilter) ([]*v1.Execution, error) {
+	return fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Execution, string, error) {
+		res, err := call(r, r.api.Jobs.GetJobHistory, &v1.GetJobHistoryRequest{
+			Tenant: r.tenant, Id: where.JobId, Where: where, NewestFirst: true, PageToken: token, PageSize: size,
+		})
+		if connect.CodeOf(err) == connect.CodeNotFound {
+			return nil, "", nil
+		}
+		addNames(r, res.GetExecutions())
+		return res.GetExecutions(), res.GetNextPageToken(), err
+	})
+}
+
+// addNames completes the executions of a job's history, which lack their summary and task. It reads those once for each version of the job.
+func addNames(r *request, executions []*v1.Execution) {
+	named := map[[2]uint64]*v1.Execution{}
+	for _, e := range executions {
+		version := [2]uint64{e.Incarnation, e.JobVersion}
+		if _, isRead := named[version]; !isRead {
+			// After an error, the list shows only the job's id.
+			res, _ := callForNames(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: e.Id, WithSummary: true})
+			named[version] = res.GetExecution()
+		}
+		e.JobSummary, e.TaskName = named[version].GetJobSummary(), named[version].GetTaskName()
 	}
 }
 
-func listExecutions(r *request, req *v1.ListExecutionsRequest) (*v1.ListExecutionsResponse, error) {
-	res, err := call(r, r.api.Executions.ListExecutions, req)
-	if connect.CodeOf(err) == connect.CodeFailedPrecondition && req.Suspended != nil && !*req.Suspended {
-		req.Suspended = nil // a cluster that is too old for the filter suspends nothing
-		return call(r, r.api.Executions.ListExecutions, req)
-	}
-	return res, err
+func (l *executionList) readActive(r *request, where *v1.ExecutionFilter) error {
+	where = proto.CloneOf(where)
+	where.State = states(stateLeased, stateRunning, stateReady, stateRetrying, stateBlocked)
+	res, err := call(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{Where: where, PageSize: maxActiveRows, WithSummary: true})
+	l.Active = executionRows(r, res.GetExecutions())
+	slices.SortStableFunc(l.Active, compareRows)
+	return err
 }
 
-// filterFinished adds the filters and the order that apply only to finished executions.
-func (l *executionList) filterFinished(r *request, req *v1.ListExecutionsRequest) error {
-	var sinceErr, beforeErr error
-	req.FinishedSince, sinceErr = l.timeFilter(r, "since", "Finished since")
-	if !l.IsDead { // dead letters have this filter already
-		req.FinishedBefore, beforeErr = l.timeFilter(r, "before", "Finished before")
-	}
-	req.NewestFirst = l.orderFilter(r, "Finished, newest first")
-	return cmp.Or(sinceErr, beforeErr)
-}
-
-// filterDeadLetters adds the filters that the API has only for dead letters.
-func (l *executionList) filterDeadLetters(r *request, req *v1.ListExecutionsRequest) error {
-	if r.can(access.ReadPayloads, r.tenant, access.Any) || r.value("error") != "" {
-		req.ErrorContains = l.filter(r, listFilter{Name: "error", Label: "Error contains"})
-	}
-	var reasonErr, timeErr error
-	req.DeadReason, reasonErr = enumFilter[v1.DeadReason](l.filter(r, deadReasonFilter), "reason")
-	req.DeadBefore, timeErr = l.timeFilter(r, "before", "Died before")
-	return cmp.Or(reasonErr, timeErr)
-}
-
-func (l *executionList) timeFilter(r *request, name, label string) (*timestamppb.Timestamp, error) {
-	t, err := pastTimeFilter(r, l.filter(r, listFilter{Name: name, Label: label, Placeholder: "a time, or 2h ago"}))
-	if t != nil {
-		l.pinned = append(l.pinned, name, inZone(t.AsTime(), r.zone).Format(time.RFC3339))
-		t.Nanos = 0
-	}
-	return t, err
-}
-
-func (l *executionList) readFailures(r *request) (err error) {
-	l.Empty = "Attempts that failed, timed out or lost their worker appear here, newest first."
+func (l *executionList) readFailures(r *request, where *v1.ExecutionFilter) (err error) {
 	l.searchesLong = true
-	req := &v1.ListFailuresRequest{
-		WithSummary: true,
-		Tenant:      r.tenant, JobId: l.filter(r, listFilter{Name: "job", Label: "Job ID"}), Queue: l.filter(r, listFilter{Name: "queue", Label: "Queue"}),
-	}
-	var sinceErr, beforeErr error
-	req.Since, sinceErr = l.timeFilter(r, "since", "Since")
-	req.Before, beforeErr = l.timeFilter(r, "before", "Before")
-	if err := cmp.Or(sinceErr, beforeErr); err != nil {
-		return err
-	}
 	l.Failures, err = fillPage(r, &l.listing, func(token string, size int32) ([]*v1.Failure, string, error) {
-		req.PageToken, req.PageSize = token, size
+		req := &v1.ListFailuresRequest{Where: where, PageToken: token, PageSize: size, WithSummary: true}
 		res, err := call(r, r.api.Activity.ListFailures, req)
 		l.noteReach(res)
 		return res.GetFailures(), res.GetNextPageToken(), err
 	})
 	return err
-}
-
-func newExecutionRow(e *v1.Execution) executionRow {
-	row := executionRow{Execution: e, Event: "Ended", EventTime: e.FinishTime}
-	if n := len(e.Attempts); n > 0 {
-		row.LastWorker = e.Attempts[n-1].Worker
-	}
-	switch e.State {
-	case v1.ExecutionState_EXECUTION_STATE_WAITING, v1.ExecutionState_EXECUTION_STATE_READY, v1.ExecutionState_EXECUTION_STATE_BLOCKED:
-		row.Event, row.EventTime = "Due", cmp.Or(e.NextTime, e.NominalTime)
-	case v1.ExecutionState_EXECUTION_STATE_RETRYING:
-		row.Event, row.EventTime = "Retry", e.NextTime
-		if e.Suspension != nil {
-			row.Event = "Resumes"
-		}
-		if len(e.Suspension.GetSignals()) > 0 || e.Suspension.GetChildren() > 0 {
-			row.Event = "Times out"
-		}
-	case v1.ExecutionState_EXECUTION_STATE_LEASED, v1.ExecutionState_EXECUTION_STATE_RUNNING:
-		row.Event, row.EventTime = "Started", e.StartTime
-		if n := len(e.Attempts); n > 0 {
-			row.EventTime = e.Attempts[n-1].StartTime
-		}
-	}
-	switch e.Kind {
-	case v1.ExecutionKind_EXECUTION_KIND_TRIGGER:
-		row.Origin = "run now"
-	case v1.ExecutionKind_EXECUTION_KIND_BACKFILL:
-		row.Origin = "backfill"
-	case v1.ExecutionKind_EXECUTION_KIND_STEP:
-		row.Origin = "step " + stepLabel(e)
-	}
-	return row
 }

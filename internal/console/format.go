@@ -33,7 +33,10 @@ var templateFuncs = template.FuncMap{
 	"line":     jobtitle.Line,
 	"plain":    attemptlog.Plain,
 	"plural":   plural,
+	"rough":    formatMeasured,
+	"runName":  newRunName,
 	"sentence": sentence,
+	"share":    formatShare,
 	"stateOf":  executionState,
 	"truncate": truncate,
 }
@@ -104,6 +107,14 @@ func formatRoughDuration(d time.Duration) string {
 		return strconv.FormatFloat(d.Round(100*time.Millisecond).Seconds(), 'f', -1, 64) + " s"
 	}
 	return formatDuration(d)
+}
+
+// formatMeasured is formatRoughDuration for a field of a response. It writes a dash for nil.
+func formatMeasured(d *durationpb.Duration) string {
+	if d == nil {
+		return "–"
+	}
+	return formatRoughDuration(d.AsDuration())
 }
 
 // formatCount writes an integer of any type with commas between the thousands.

@@ -82,11 +82,15 @@ func retryFacts(retry *v1.RetryPolicy) []fact {
 }
 
 func deliveryFacts(job *v1.Job) []fact {
+	attempts := retryFacts(job.Retry)
+	if job.AtMostOnce {
+		attempts = []fact{{"Attempts", "At most once: an attempt that does not succeed becomes a dead letter"}}
+	}
 	return slices.Concat([]fact{
 		{"Queue", job.Queue},
 		{"Priority", fmt.Sprintf("%d (0 is the lowest, 9 the highest)", job.GetPriority())},
 		{"Fairness key", job.FairnessKey},
-	}, retryFacts(job.Retry), plainFacts(job, jobform.Retries), plainFacts(job, jobform.Other), []fact{
+	}, attempts, plainFacts(job, jobform.Retries), plainFacts(job, jobform.Other), []fact{
 		{"Content type", job.ContentType},
 		{"Payload reference", job.PayloadRef},
 	})

@@ -8,12 +8,16 @@ import (
 )
 
 // definedStep is a step of a workflow as the job's page lists it.
-type definedStep struct{ Name, Wait, Input, Queue string }
+type definedStep struct {
+	Name, Wait, Input, Queue string
+	IsAtMostOnce             bool
+}
 
 func definedSteps(job *v1.Job) (steps []definedStep) {
 	for _, s := range job.Steps {
 		steps = append(steps, definedStep{
 			Name: s.Name, Wait: cmp.Or(describeWait(s.When, s.After), "at the start"), Input: describeInput(s, job.Redacted), Queue: cmp.Or(s.Queue, job.Queue),
+			IsAtMostOnce: s.AtMostOnce,
 		})
 	}
 	return steps

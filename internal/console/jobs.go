@@ -52,13 +52,15 @@ func jobsPage(r *request) error {
 		title, list.searchesLong = "Recurring jobs", true
 	}
 	state, err := enumFilter[v1.JobState](r.value("state"), "state")
-	list.addStateTabs(r, state, true)
+	for i, tab := range enumOptions("All", state) {
+		list.addTab(r, tab.Name, tab.Value, state.Descriptor().Values().Get(i).Number() == state.Number())
+	}
 	req := &v1.ListJobsRequest{
 		Tenant: r.tenant, State: state, WithLastRun: true, Recurring: list.IsRecurring,
 		Search:      list.filter(r, listFilter{Name: "search", Label: "Contains", Placeholder: "key, task, command"}),
 		IdPrefix:    list.filter(r, listFilter{Name: "prefix", Label: "ID starts with"}),
 		Queue:       list.filter(r, listFilter{Name: "queue", Label: "Queue"}),
-		Label:       list.labelFilter(r),
+		Label:       list.labelFilter(r, listFilter{Name: "label", Label: "Label"}),
 		NewestFirst: list.orderFilter(r, "Newest first"),
 	}
 	if err == nil {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -49,7 +50,7 @@ type listing struct {
 	// IsNewestFirst means that the rows are in one order across pages. Those before KnownFrom, if it is set, may then be missing.
 	IsNewestFirst bool
 	KnownFrom     *timestamppb.Timestamp
-	// Unordered is the address of the same list in the default order, which also has the older rows.
+	// Unordered is the address of a list in any order that has the older rows.
 	Unordered string
 	// SearchedTo is how far back a list that follows the event log has got, unless it has ended.
 	SearchedTo *timestamppb.Timestamp
@@ -63,18 +64,45 @@ type listing struct {
 type listFilter struct {
 	Name, Label, Placeholder, Value string
 	Options                         []fact
+	// IsFolded puts the field under "More filters".
+	IsFolded bool
+	// A field is left out while it is empty if it isOnlyInLinks, or if it needsPayloads and the visitor may not read them.
+	needsPayloads, isOnlyInLinks bool
+}
+
+// filterField is a listFilter with the id of its control.
+type filterField struct {
+	listFilter
+	ID string
+}
+
+// Fields returns either the folded fields of the form or the others.
+func (l *listing) Fields(areFolded bool) (fields []filterField) {
+	for i, f := range l.Filters {
+		if f.IsFolded == areFolded {
+			fields = append(fields, filterField{f, "filter-" + strconv.Itoa(i)})
+		}
+	}
+	return fields
+}
+
+// HasFoldedValue reports whether the folded fields must be shown, because one of them has a value.
+func (l *listing) HasFoldedValue() bool {
+	return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.IsFolded && f.Value != "" })
+}
+
+// keptParams are the parameters that choose a view of a list. Submitting the form keeps them, even if it has no field for them.
+var keptParams = []string{"tenant", "state", "window", "sort", "group"}
+
+// HiddenFields returns the names of keptParams that have no field in the form.
+func (l *listing) HiddenFields() []string {
+	return slices.DeleteFunc(slices.Clone(keptParams), func(name string) bool {
+		return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.Name == name })
+	})
 }
 
 func (l *listing) addTab(r *request, label, state string, isCurrent bool) {
 	l.Tabs = append(l.Tabs, menuItem{Label: label, Address: r.here("state", state), IsCurrent: isCurrent})
-}
-
-// addStateTabs adds a tab for all states and one for each, in the order of their declaration. That of state is current if isShown.
-func (l *listing) addStateTabs(r *request, state protoreflect.Enum, isShown bool) {
-	values := state.Descriptor().Values()
-	for i, tab := range enumOptions("All", state) {
-		l.addTab(r, tab.Name, tab.Value, isShown && values.Get(i).Number() == state.Number())
-	}
 }
 
 // filter adds a field to the form, and returns its value.
@@ -84,22 +112,20 @@ func (l *listing) filter(r *request, f listFilter) string {
 	return f.Value
 }
 
-// labelFilter adds a field for each label in the address and an empty one, and returns the labels. One field per label lets a label
-// contain any character.
-func (l *listing) labelFilter(r *request) (labels []string) {
-	for _, label := range r.form["label"] {
-		if strings.TrimSpace(label) != "" {
-			labels = append(labels, label)
-		}
-	}
-	for i, label := range append(slices.Clone(labels), "") {
-		f := listFilter{Name: "label", Label: "Label", Placeholder: "key=value or key", Value: label}
-		if i > 0 {
-			f.Label = "And label"
-		}
+// labelFilter adds a field like f for each label in the address and an empty one, and returns the labels. One field per label lets a
+// label contain any character.
+func (l *listing) labelFilter(r *request, f listFilter) []string {
+	labels := labelParams(r)
+	f.Placeholder = "key=value or key"
+	for _, f.Value = range append(slices.Clone(labels), "") {
 		l.Filters = append(l.Filters, f)
+		f.Label = "And label"
 	}
 	return labels
+}
+
+func labelParams(r *request) []string {
+	return slices.DeleteFunc(slices.Clone(r.form["label"]), func(label string) bool { return strings.TrimSpace(label) == "" })
 }
 
 // orderFilter adds the choice of the newest-first order, which label describes, and reports whether it was made.
@@ -109,9 +135,9 @@ func (l *listing) orderFilter(r *request, label string) bool {
 	return l.IsNewestFirst
 }
 
-// IsFiltered reports whether any field of the form has a value.
+// IsFiltered reports whether any filter of the form has a value.
 func (l *listing) IsFiltered() bool {
-	return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.Value != "" })
+	return slices.ContainsFunc(l.Filters, func(f listFilter) bool { return f.Value != "" && f.Name != "state" })
 }
 
 // IsLive reports whether the list is refreshed. A search that did not fill its page quickly is too expensive to repeat.
@@ -155,13 +181,13 @@ func fillPage[T any](r *request, l *listing, read func(token string, size int32)
 // filterLabels names the filter that each field of a list request comes from.
 var filterLabels = map[string]string{
 	"queue": "The queue", "id_prefix": "The ID prefix", "job_id": "The job ID", "label": "A label filter", "error_contains": "The error text",
-	"dead_before": "The time", "since": "The time", "before": "The end", "finished_since": "The time", "finished_before": "The end",
+	"since": "The time", "before": "The end", "task": "The task", "group": "The failure group",
 	"handler": "The handler", "tenant": "The tenant", "search": "The search text", "sequence_key": "The sequence key",
 }
 
 // render responds with a list. An error in the filters appears beside them, so that they can be corrected.
 func (l *listing) render(r *request, name, title string, data any, err error) error {
-	l.Unfiltered = r.link(r.name, "state", r.value("state"))
+	l.Unfiltered = r.link(r.name, "state", r.value("state"), "window", r.value("window"), "sort", r.value("sort"))
 	if err == nil {
 		return r.render(name, title, data)
 	}
@@ -170,7 +196,7 @@ func (l *listing) render(r *request, name, title string, data any, err error) er
 		return err
 	}
 	for _, path := range slices.Sorted(maps.Keys(l.Problem.Fields)) {
-		field, _, _ := strings.Cut(path, "[")
+		field, _, _ := strings.Cut(strings.TrimPrefix(path, "where."), "[")
 		if label, ok := filterLabels[field]; ok {
 			l.Problem.Message = sentence(label + " " + l.Problem.Fields[path])
 		} else if field == "page_token" {
@@ -210,7 +236,7 @@ func pastTimeFilter(r *request, text string) (*timestamppb.Timestamp, error) {
 		if err != nil {
 			return nil, badInput("%.60q is neither a time such as 2030-01-31 09:00 nor a duration such as 2h", text)
 		}
-		return timestamppb.New(r.now.Add(-d.Abs())), nil
+		return timestamppb.New(r.now.Add(-d.Abs()).Truncate(time.Second)), nil
 	}
 	if err != nil {
 		return nil, badInput("%w", err)

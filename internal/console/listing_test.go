@@ -66,7 +66,8 @@ func TestANewestFirstSearchSaysHowFarBackItGot(t *testing.T) {
 		"the end of the event log": {
 			api: sparseList{endAt: 20},
 			shows: []string{
-				"Older executions were not searched", "1999-01-01T11:40:00", "where the event log ends", `executions?handler=rare">list in any order`,
+				"Older executions were not searched", "1999-01-01T11:40:00", "where the event log ends",
+				`handler=rare&amp;order=any">list in any order`,
 			},
 			hides: []string{unfinished, "Nothing matches", "Continue searching", `class="stack" data-live`},
 		},

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -36,6 +37,32 @@ func newJobName(key, jobID string, s *v1.JobSummary) jobName {
 	if name.Title != jobID {
 		name.ID = jobID
 	}
+	return name
+}
+
+// runName names an execution or an attempt in a list that shows its task and its job apart.
+type runName struct {
+	jobName
+	Task, Queue, JobID string
+	// IsID means that the job has no better title than its generated id.
+	IsID bool
+}
+
+// namedRun is a *v1.Execution or a *v1.Failure.
+type namedRun interface {
+	GetJobId() string
+	GetJobSummary() *v1.JobSummary
+	GetTaskName() string
+	GetQueue() string
+}
+
+func newRunName(key string, run namedRun) runName {
+	summary := run.GetJobSummary()
+	name := runName{jobName: newJobName(key, run.GetJobId(), summary), Task: run.GetTaskName(), Queue: run.GetQueue(), JobID: run.GetJobId()}
+	if name.Title == jobtitle.Line(name.Task) {
+		name.Title = jobtitle.Line(cmp.Or(summary.GetName(), summary.GetKey(), summary.GetOrigin(), summary.GetSteps(), name.JobID))
+	}
+	name.IsID = name.Title == name.JobID && summary.GetName() == ""
 	return name
 }
 

@@ -93,6 +93,8 @@ func executionOutcome(e *v1.Execution) badge {
 		out.Reason = "It was cancelled by a user, or because its run was stopped."
 	case e.State == v1.ExecutionState_EXECUTION_STATE_CANCELLED && e.ParentId != "":
 		out.Reason = "It was cancelled by a user, or because its parent ended."
+	case e.DeadReason == v1.DeadReason_DEAD_REASON_FAILED && e.AtMostOnce && !isRun(e):
+		out.Reason = "It starts at most once, and its attempt did not succeed. Check what it has already done before you requeue it."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_POISONED:
 		out.Reason = "Several workers in a row stopped responding while they ran it, so it may be crashing them. It runs again only if it is requeued."
 	case e.DeadReason == v1.DeadReason_DEAD_REASON_RESTORED:

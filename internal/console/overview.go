@@ -23,14 +23,9 @@ type overview struct {
 	// Cluster is nil if the visitor may not read the whole cluster.
 	Cluster    *v1.GetClusterResponse
 	ReadyNodes int
-	Alarms     []alarmGroup
-	// Stalled are the queues that have stalled sequences.
-	Stalled []*v1.Queue
-	// Unserved are the queues that have a backlog and no worker. UnservedNotice says why they are unknown.
-	Unserved       []*v1.Queue
-	UnservedNotice string
-	Failures       *v1.ListFailuresResponse
-	Upcoming       *v1.ListUpcomingRunsResponse
+	Attention  attention
+	Failures   *v1.ListFailuresResponse
+	Upcoming   *v1.ListUpcomingRunsResponse
 
 	ClusterProblem, FailuresProblem, UpcomingProblem *problem
 }
@@ -59,17 +54,17 @@ func overviewPage(r *request) error {
 		res, err := call(&lists, r.api.Activity.ListUpcomingRuns, &v1.ListUpcomingRunsRequest{Tenant: r.tenant, PageSize: overviewRows, WithSummary: true})
 		o.Upcoming, o.UpcomingProblem = res, problemOf(err)
 	})
-	loading.Go(func() {
-		unserved, stalled, err := checkQueues(&lists)
-		o.Unserved, o.Stalled, o.UnservedNotice = unserved, stalled, missingNotice("The check for queues without a worker", err)
-	})
+	loading.Go(func() { o.Attention = runChecks(&lists) })
 	if r.can(access.Read, access.All, access.All) {
 		res, err := call(r, r.api.Cluster.GetCluster, &v1.GetClusterRequest{})
 		o.Cluster, o.ClusterProblem = res, problemOf(err)
 	}
 	loading.Wait()
 
-	o.Alarms = groupAlarms(o.Cluster)
+	o.Attention.Alarms = groupAlarms(o.Cluster)
+	if o.ClusterProblem != nil {
+		o.Attention.Results = append(o.Attention.Results, checkResult{Gap: "The cluster's alarms could not be read."})
+	}
 	for _, node := range o.Cluster.GetNodes() {
 		if node.Ready {
 			o.ReadyNodes++

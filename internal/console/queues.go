@@ -14,11 +14,7 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-const (
-	queuesPerPage = 100
-	// maxCheckedQueues is how many queues the overview checks for workers.
-	maxCheckedQueues = 1000
-)
+const queuesPerPage = 100
 
 var queueLimits = []limitField{
 	{Name: "concurrency", Label: "Concurrency", Help: "How many executions may run at once, across the cluster."},
@@ -105,17 +101,6 @@ func queuesPage(r *request) error {
 		list.IsCapped, list.HasHiddenCounts = list.IsCapped || q.Backlog.GetReadyIsMore(), list.HasHiddenCounts || q.Backlog == nil
 	}
 	return r.render("queues", "Queues", list)
-}
-
-// checkQueues returns the queues that have a backlog and no worker, and those that have stalled sequences.
-func checkQueues(r *request) (unserved, stalled []*v1.Queue, err error) {
-	queues, err := call(r, r.api.Queues.ListQueues, &v1.ListQueuesRequest{PageSize: maxCheckedQueues, AllStates: true, Stale: true})
-	stalled = withStalledSequences(queues.GetQueues())
-	if !slices.ContainsFunc(queues.GetQueues(), statename.IsStalled) {
-		return nil, stalled, err
-	}
-	workers, err := call(r, r.api.Activity.ListWorkers, &v1.ListWorkersRequest{})
-	return statename.Unserved(queues.Queues, workers), stalled, err
 }
 
 // withIdleQueues adds the queues that only have workers to a complete list, as far as they fit on the page. Otherwise a healthy queue

@@ -32,6 +32,12 @@ func init() {
 		"upcoming":    {page: upcomingPage},
 		"search":      {page: searchPage, allowsStale: true},
 
+		"tasks": {page: tasksPage},
+		"task":  {page: taskPage, section: "tasks"},
+
+		"executions-retry":  {action: retryExecutions, section: "executions"},
+		"executions-cancel": {action: cancelExecutions, section: "executions"},
+
 		"job":                 {page: jobPage, section: "jobs", allowsStale: true},
 		"job-run":             {action: runJobNow, section: "jobs"},
 		"job-pause":           {action: pauseJob, section: "jobs"},

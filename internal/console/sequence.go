@@ -14,9 +14,9 @@ type sequenceView struct {
 	// Queue is empty if the page shows the key's sequences in all queues.
 	Key, Queue string
 	// Members are the dead letters and the unfinished executions on this page, and Finished the others.
-	Members, Finished []*v1.Execution
+	Members, Finished []executionRow
 	Dead              *v1.GroupDeadLettersResponse
-	Selection         deadSelection
+	Selection         selection
 }
 
 func sequencePage(r *request) error {
@@ -33,19 +33,17 @@ func sequencePage(r *request) error {
 	if err != nil {
 		return err
 	}
-	s.arrange(executions)
+	s.arrange(executionRows(r, executions))
 	s.Dead, err = callRedacted(r, r.api.Backlog.GroupDeadLetters, &v1.GroupDeadLettersRequest{Tenant: r.tenant, Queue: s.Queue, SequenceKey: s.Key})
 	if err != nil {
 		return err
 	}
-	s.Selection = deadSelection{
-		Params: []fact{{"sequence", s.Key}, {"queue", s.Queue}}, CanOperate: r.can(access.Operate, r.tenant, cmp.Or(s.Queue, access.All)),
-	}
+	s.Selection = selection{Params: pairs("sequence", s.Key), CanRequeue: true, CanPurge: true}.with(r, "queue", s.Queue)
 	return r.render("sequence", "Sequence "+s.Key, s)
 }
 
 // arrange sorts what the API lists by job id: the dead letters at the start, and the finished executions at the end.
-func (s *sequenceView) arrange(executions []*v1.Execution) {
+func (s *sequenceView) arrange(executions []executionRow) {
 	leadingDead := 0
 	for i, e := range executions {
 		isDead := e.State == v1.ExecutionState_EXECUTION_STATE_DEAD
@@ -58,8 +56,8 @@ func (s *sequenceView) arrange(executions []*v1.Execution) {
 			s.Finished = append(s.Finished, e)
 		}
 	}
-	slices.SortFunc(s.Members[:leadingDead], func(a, b *v1.Execution) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
-	slices.SortStableFunc(s.Finished, func(a, b *v1.Execution) int { return compareTimes(a.FinishTime, b.FinishTime) })
+	slices.SortFunc(s.Members[:leadingDead], func(a, b executionRow) int { return cmp.Compare(a.Incarnation, b.Incarnation) })
+	slices.SortStableFunc(s.Finished, func(a, b executionRow) int { return compareTimes(a.FinishTime, b.FinishTime) })
 }
 
 // findSequence returns the address of the page for a sequence key, or "" if none of its executions was found. The rest of a search
@@ -77,11 +75,6 @@ func findSequence(r *request, key string) string {
 		queue = res.Executions[0].Queue // the visitor's grants allow the page's actions only within a queue
 	}
 	return r.link("sequence", "key", key, "queue", queue)
-}
-
-// withStalledSequences returns the queues in which a dead letter has stopped a sequence.
-func withStalledSequences(queues []*v1.Queue) []*v1.Queue {
-	return slices.DeleteFunc(slices.Clone(queues), func(q *v1.Queue) bool { return q.Backlog.GetStalledSequences() == 0 })
 }
 
 // blockingDeadLetters returns those of the tenant's first dead letters in a queue that block jobs.

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/statename"
-	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // badge is the data of the part "state". Tone is the class that colors it, and Reason explains it on the pages that have room.
@@ -51,11 +50,7 @@ func enumOptions(all string, e protoreflect.Enum) []fact {
 	options, values := []fact{{all, ""}}, e.Descriptor().Values()
 	for i := 1; i < values.Len(); i++ {
 		value := e.Type().New(values.Get(i).Number())
-		option := fact{badgeOf(value).Label, statename.Of(value)}
-		if value == v1.ExecutionState_EXECUTION_STATE_RUNNING { // as a filter, the word "running" selects leased executions
-			option = fact{"Running workflows", string(values.Get(i).Name())}
-		}
-		options = append(options, option)
+		options = append(options, fact{badgeOf(value).Label, statename.Of(value)})
 	}
 	return options
 }

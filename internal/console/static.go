@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"slices"
 	"sync"
 )
 
@@ -16,7 +17,7 @@ type asset struct {
 	version string
 }
 
-// assets maps the names under static/ to their content. All style sheets are served as one, beginning with console.css.
+// assets maps the names under static/ to their content. All style sheets are served as one, from console.css to narrow.css.
 var assets = sync.OnceValue(func() map[string]asset {
 	join := func(contentType string, paths ...string) asset {
 		a := asset{contentType: contentType}
@@ -30,13 +31,10 @@ var assets = sync.OnceValue(func() map[string]asset {
 		a.version = fmt.Sprintf("%.6x", sha256.Sum256(a.content))
 		return a
 	}
-	sheets := []string{"static/console.css"}
-	all, _ := fs.Glob(files, "static/*.css") // the pattern is valid
-	for _, p := range all {
-		if p != sheets[0] {
-			sheets = append(sheets, p)
-		}
-	}
+	const first, last = "static/console.css", "static/narrow.css"
+	others, _ := fs.Glob(files, "static/*.css") // the pattern is valid
+	others = slices.DeleteFunc(others, func(p string) bool { return p == first || p == last })
+	sheets := slices.Concat([]string{first}, others, []string{last})
 	return map[string]asset{
 		"console.css": join("text/css; charset=utf-8", sheets...),
 		"console.js":  join("text/javascript; charset=utf-8", "static/console.js"),

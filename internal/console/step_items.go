@@ -42,9 +42,7 @@ func stepItemsPage(r *request) error {
 	if res, err := callForNames(r, r.api.Executions.GetExecution, &v1.GetExecutionRequest{Id: list.Run.Id, WithSummary: true}); err == nil {
 		list.Run.JobSummary = res.Execution.GetJobSummary()
 	}
-	for _, e := range items {
-		list.Items = append(list.Items, newExecutionRow(e))
-	}
+	list.Items = executionRows(r, items)
 	list.Counts, list.IsRunning = describeItems(list.Step), list.Run.State == v1.ExecutionState_EXECUTION_STATE_RUNNING
 	list.addTab(r, "All", "", !list.IsFailedOnly)
 	list.addTab(r, "Failed", failedItemsTab, list.IsFailedOnly)

@@ -149,7 +149,29 @@ func (r *request) protectionOf(isRedacted bool, tenant, queue string) protection
 type errorText struct {
 	// ID is the id of the element. It must change when the message may have changed.
 	ID, Text string
+	// Type is the error's type, unless the text names it too. ErrorLocation is its file and line.
+	Type, ErrorLocation string
 	protection
+}
+
+// errorCause is a message that has the type and location of an error.
+type errorCause interface {
+	GetErrorType() string
+	GetErrorLocation() string
+}
+
+// WithCause adds the type and the location of the error.
+func (e errorText) WithCause(cause errorCause) errorText {
+	e.Type, e.ErrorLocation = typeUnlessNamed(cause.GetErrorType(), e.Text), cause.GetErrorLocation()
+	return e
+}
+
+// typeUnlessNamed returns the type of an error, or "" if its message begins with that.
+func typeUnlessNamed(errorType, message string) string {
+	if strings.HasPrefix(message, errorType) {
+		return ""
+	}
+	return errorType
 }
 
 // ErrorText describes an error message from a queue of the current tenant. key identifies the message within the page.

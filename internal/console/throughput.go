@@ -12,7 +12,7 @@ import (
 )
 
 // throughputWindows are the choices of the parameter "window". The first is the default.
-var throughputWindows = []throughputWindow{
+var throughputWindows = []chartWindow{
 	{"15m", "15 minutes", 15 * time.Minute}, {"1h", "1 hour", time.Hour}, {"6h", "6 hours", 6 * time.Hour}, {"24h", "24 hours", day},
 }
 
@@ -22,15 +22,9 @@ const (
 	maxChartPoints = 60
 )
 
-type throughputWindow struct {
-	Value, Label string
-	length       time.Duration
-}
-
 // throughput is the data of the part "throughput".
 type throughput struct {
-	Windows []throughputWindow
-	Window  string
+	Windows windowChoice
 	Charts  []chart
 	// Note says what is missing from the charts, if anything.
 	Note    string
@@ -39,14 +33,9 @@ type throughput struct {
 
 // throughputCharts returns the charts of recent activity. An empty tenant or queue selects all that the visitor may read.
 func throughputCharts(r *request, tenant, queue string) throughput {
-	window := throughputWindows[0]
-	for _, w := range throughputWindows {
-		if w.Value == r.value("window") {
-			window = w
-		}
-	}
-	t := throughput{Windows: throughputWindows, Window: window.Value}
-	res, err := call(r, r.api.Activity.GetThroughput, &v1.GetThroughputRequest{Tenant: tenant, Queue: queue, Window: durationpb.New(window.length)})
+	t := throughput{Windows: chooseWindow(r, throughputWindows)}
+	window := durationpb.New(t.Windows.Current.length)
+	res, err := call(r, r.api.Activity.GetThroughput, &v1.GetThroughputRequest{Tenant: tenant, Queue: queue, Window: window})
 	if t.Problem = problemOf(err); err != nil || len(res.Points) < 2 {
 		return t
 	}
@@ -120,12 +109,6 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 		s.Values[len(s.Values)-1] = math.NaN() // the last interval has not ended, so its count would look like a drop
 		return s
 	}
-	seconds := func(d *durationpb.Duration) float64 {
-		if d == nil {
-			return math.NaN()
-		}
-		return d.AsDuration().Seconds()
-	}
 
 	var succeeded, failed, dead uint64
 	lateness := "No runs started"
@@ -147,8 +130,8 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 			rate("Dead letters per minute", "bad", (*v1.ThroughputPoint).GetDeadLettered),
 		}},
 		{Title: "Lateness", Summary: lateness, Format: formatSeconds, Series: []series{
-			line("99th percentile", "violet", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP99) }),
-			line("Median", "good", func(p *v1.ThroughputPoint) float64 { return seconds(p.LatenessP50) }),
+			line("99th percentile", "violet", func(p *v1.ThroughputPoint) float64 { return secondsOrNaN(p.LatenessP99) }),
+			line("Median", "good", func(p *v1.ThroughputPoint) float64 { return secondsOrNaN(p.LatenessP50) }),
 		}},
 		{Title: "Backlog", Summary: formatCount(latest.Backlog) + " ready to start", Series: []series{
 			line("Ready executions", "accent", func(p *v1.ThroughputPoint) float64 { return float64(p.Backlog) }),
@@ -158,6 +141,14 @@ func chartsOf(r *request, res *v1.GetThroughputResponse) []chart {
 		charts[i].Start, charts[i].Step, charts[i].Zone = points[0].Time.AsTime(), step, r.zone
 	}
 	return charts
+}
+
+// secondsOrNaN returns a duration as a value of a series.
+func secondsOrNaN(d *durationpb.Duration) float64 {
+	if d == nil {
+		return math.NaN()
+	}
+	return d.AsDuration().Seconds()
 }
 
 // formatSeconds writes a duration in one unit, to fit beside an axis.

@@ -85,7 +85,7 @@ var timeTemplate = template.Must(template.New("").Parse(`<time datetime="{{index
 
 func timeElement(t *timestamppb.Timestamp, text, tooltip func(time.Time) string) (template.HTML, error) {
 	if t == nil {
-		return `<span class="muted">–</span>`, nil
+		return `<span class="none">–</span>`, nil
 	}
 	at := t.AsTime()
 	return executeHTML(timeTemplate, []string{at.Format(time.RFC3339), tooltip(at), text(at)})
@@ -163,7 +163,7 @@ func (v view) Frame() frame {
 			f.Menu = append(f.Menu, g)
 		}
 	}
-	group("", true, "", "Overview", "jobs", "Jobs", "recurring", "Recurring", "executions", "Executions",
+	group("", true, "", "Overview", "tasks", "Tasks", "jobs", "Jobs", "recurring", "Recurring", "executions", "Executions",
 		"upcoming", "Upcoming", "dead-letters", "Dead letters")
 	group("Operations", true, "queues", "Queues", "workers", "Workers", "tenants", "Tenants", "pause-rules", "Pause rules")
 	group("Operations", r.can(access.Read, access.All, access.All), "cluster", "Cluster")

@@ -111,15 +111,7 @@ func TestABlockedExecutionLinksToTheHeadOfItsSequence(t *testing.T) {
 	e := &v1.Execution{Id: "e", Tenant: "default", State: v1.ExecutionState_EXECUTION_STATE_BLOCKED, BlockedBy: "head"}
 	api := cannedAPI{"GetExecution": &v1.GetExecutionResponse{Execution: e}, "ListExecutions": &v1.ListExecutionsResponse{Executions: []*v1.Execution{e}}}
 	api.expect(t, "execution?id=e", "job?id=head", "execution-cancel", "data-live")
-	api.expect(t, "executions?state=blocked", "job?id=head", "!Finished since")
-}
-
-func TestEveryStateHasItsOwnTab(t *testing.T) {
-	var state v1.ExecutionState
-	for i, tab := range enumOptions("All", state) {
-		state = v1.ExecutionState(state.Descriptor().Values().Get(i).Number())
-		cannedAPI{}.expect(t, "executions?state="+tab.Value, `aria-current="page">`+tab.Name+"<", emptyExecutionLists[state], "!<p></p>")
-	}
+	api.expect(t, "executions?state=blocked", "job?id=head", "!Newest first")
 }
 
 func TestAJobOffersOnlyWhatItsSequenceAndStepsAllow(t *testing.T) {

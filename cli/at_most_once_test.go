@@ -50,5 +50,5 @@ func TestAnAtMostOnceJobIsSetShownAndExplained(t *testing.T) {
 	release(l, false)
 	s.prints("", "executions get "+l.ExecutionId, exit.OK, `state +dead`, `at most once +yes`, "released unfinished")
 	s.prints("", "jobs explain charge", exit.OK, `at\s+most\s+once`, "dead-letters requeue")
-	s.prints("", "executions retry "+l.ExecutionId, exit.Conflict, "requeue")
+	s.prints("", "executions retry "+l.ExecutionId, exit.Precondition, "requeue")
 }

@@ -33,7 +33,9 @@ func TestAnAtMostOnceJobThatMayHaveStartedWaitsForARequeue(t *testing.T) {
 		"wait for an upgrade": {
 			reports(&storagev1.Completion{Outcome: outcomes["failed"], Error: "too old", WaitForUpgradeMs: bound.HourMS}), "too old",
 		},
-		"lost lease": {func(r durableShard, _ *storagev1.Execution) { r.fireAfter(2*bound.HourMS, 0) }, "lease lost; the job starts at most once"},
+		"lost lease": {
+			func(r durableShard, _ *storagev1.Execution) { r.fireAfter(2*bound.HourMS, 0) }, "lease lost; the job starts at most once",
+		},
 		"suspension": {func(r durableShard, e *storagev1.Execution) {
 			r.write(e, durableSleep("pause", 1000), "pending")
 			r.must(reportCommand(awaitReport(e, false, "pause")))

@@ -44,7 +44,7 @@ func (r *recorder) create() *storagev1.CreateJob {
 			Retry:           &storagev1.RetryPolicy{MaxAttempts: uint32(r.rng.IntN(4)), MaxLost: uint32(r.rng.IntN(3)), FirstDelayMs: 2000, FactorThousandths: 1500, JitterThousandths: 300},
 		},
 	}
-	c.Template.AtMostOnce = r.m.Meta().Level >= AtMostOnceLevel && c.Template.Priority == 4
+	c.Template.AtMostOnce = r.hasJournals && r.m.Meta().Level >= AtMostOnceLevel && c.Template.Priority == 4
 	if r.hasJournals && r.m.Meta().Level >= CleanupTimeoutLevel {
 		c.Template.CleanupTimeoutMs = pick[int64](r, 0, 30_000, bound.HourMS)
 	}

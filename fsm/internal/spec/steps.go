@@ -119,7 +119,7 @@ func IsCleanup(s *storagev1.Step) bool {
 	return s.GetWhen() == storagev1.StepCondition_STEP_CONDITION_CLEANUP
 }
 
-// ValidRunAtLevel refuses a template, which may be nil, whose run timeout, cleanup steps, cleanup timeout or at_most_once need a later level.
+// ValidRunAtLevel refuses a template, which may be nil, if one of its options or steps needs a later level.
 func ValidRunAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
 	if level < bound.AtMostOnceLevel && UsesAtMostOnce(t) {
 		return result.Refuse(result.FailedPrecondition, "at_most_once needs state machine level %d", bound.AtMostOnceLevel)

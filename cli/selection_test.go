@@ -28,7 +28,8 @@ func (s realServer) failAll(queue string) {
 	s.t.Helper()
 	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
 	for {
-		res, err := workers.Claim(s.t.Context(), connect.NewRequest(&v1.ClaimRequest{Worker: "w", Queues: []string{queue}, MaxExecutions: 100}))
+		claim := &v1.ClaimRequest{Worker: "w", Queues: []string{queue}, MaxExecutions: 100}
+		res, err := workers.Claim(s.t.Context(), connect.NewRequest(claim))
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -106,7 +107,8 @@ func TestEveryFilterSelectsTheSameInEveryCommand(t *testing.T) {
 		s.Advance(time.Hour)
 		for tenant := range cases {
 			for _, id := range []string{queue + "-dead", queue + "-retry"} {
-				create := fmt.Sprintf("jobs create --tenant t%d --id %s --queue %s --label team=%[3]s --header handler=task-%[3]s", tenant, id, queue)
+				create := fmt.Sprintf("jobs create --tenant t%d --id %s --queue %s --label team=%[3]s --header handler=task-%[3]s",
+					tenant, id, queue)
 				if queue == "b" {
 					create += " --sequence-key " + id
 				}
@@ -119,8 +121,11 @@ func TestEveryFilterSelectsTheSameInEveryCommand(t *testing.T) {
 	group := strings.Fields(strings.Split(s.must(words("executions groups --tenant t0 --task task-a")...), "\n")[1])[0]
 	for tenant, c := range cases {
 		for _, command := range selectingCommands {
-			line := fmt.Sprintf("%s %s --tenant t%d -o json %s", command.name, command.args, tenant, strings.Replace(c.flags, "GROUP", group, 1))
-			want := len(slices.DeleteFunc(strings.Fields(c.jobs), func(job string) bool { return !strings.Contains(job, command.appliesTo) }))
+			line := fmt.Sprintf("%s %s --tenant t%d -o json %s", command.name, command.args, tenant,
+				strings.Replace(c.flags, "GROUP", group, 1))
+			want := len(slices.DeleteFunc(strings.Fields(c.jobs), func(job string) bool {
+				return !strings.Contains(job, command.appliesTo)
+			}))
 			out, errs, code := s.run("", words(line)...)
 			isRefused := strings.Contains(errs, "excludes all") || strings.Contains(errs, "selects no dead letters")
 			if got := countIn(t, out); got != want || code != exit.OK && !isRefused {

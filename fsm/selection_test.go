@@ -30,7 +30,8 @@ func (r *recorder) addSelections(cmd *storagev1.Command) {
 func (r *recorder) retryTask() *storagev1.Command {
 	tenant := r.tenant()
 	return &storagev1.Command{StartTask: &storagev1.StartTask{
-		Id: fmt.Sprint("r", r.n), Kind: retryKind, Filter: &storagev1.Filter{Tenant: tenant, Selection: &storagev1.Selection{Tenant: tenant}},
+		Id: fmt.Sprint("r", r.n), Kind: retryKind,
+		Filter: &storagev1.Filter{Tenant: tenant, Selection: &storagev1.Selection{Tenant: tenant}},
 	}}
 }
 
@@ -109,7 +110,7 @@ func TestACancellationBySelectionSparesTheOtherStates(t *testing.T) {
 func TestACancellationByStateSparesAnExecutionThatIsLeavingIt(t *testing.T) {
 	b := newBacklogShard(t)
 	b.fillEveryState()
-	retrying := &storagev1.Selection{JobId: "retrying", States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}}
+	retrying := &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}}
 	b.start(&storagev1.StartTask{Kind: cancelKind, Filter: &storagev1.Filter{Selection: retrying}})
 	b.do("advance now=3h")
 	if task := b.finish("task", 10, nil); task.DoneCount != 0 {
@@ -142,7 +143,9 @@ type timed struct {
 }
 
 func sortTimed(items []timed) []timed {
-	return slices.SortedFunc(slices.Values(items), func(a, b timed) int { return cmp.Or(cmp.Compare(b.atMS, a.atMS), cmp.Compare(a.text, b.text)) })
+	return slices.SortedFunc(slices.Values(items), func(a, b timed) int {
+		return cmp.Or(cmp.Compare(b.atMS, a.atMS), cmp.Compare(a.text, b.text))
+	})
 }
 
 // expectNewestFirst reads all pages, and compares them with the items of the default order.
@@ -197,7 +200,9 @@ func TestNewestFirstHasTheSameItemsInReverse(t *testing.T) {
 				expectNewestFirst(t, "the history of "+j.JobID, history, limit, func(c []byte) ([]timed, []byte) {
 					return historyItems(ReadSelectedHistory(r.s, f, true, c, limit))
 				})
-				expectNewestFirst(t, "the occurrences of "+j.JobID, all, limit, func(c []byte) ([]timed, []byte) { return occurrences(q, c, limit) })
+				expectNewestFirst(t, "the occurrences of "+j.JobID, all, limit, func(c []byte) ([]timed, []byte) {
+					return occurrences(q, c, limit)
+				})
 			}
 		}
 	}

@@ -183,7 +183,7 @@ var billing = client.Job{ID: "billing", Schedule: client.Every(time.Minute), Ste
 
 func TestAFailureNamesItsErrorsTypeAndLocation(t *testing.T) {
 	s := clienttest.Start(t)
-	create(t, s, client.Job{ID: "a", Schedule: client.In(time.Second)})
+	create(t, s, client.Job{ID: "a"})
 	s.Advance(time.Second)
 	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
 	claim := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(30 * time.Second)}

@@ -79,7 +79,8 @@ func TestAGroupIdOfVersion040StillSelectsItsDeadLetters(t *testing.T) {
 	}
 	byLocation, _ := s.deadGroups(&v1.GroupDeadLettersRequest{ByLocation: true, Group: "6a38060690b5112f"})
 	for _, id := range []string{byLocation.Groups[1].Id, "6a38060690b5112f"} {
-		if task := must(s.PurgeDeadLetters(t.Context(), &v1.PurgeDeadLettersRequest{Group: &v1.DeadLetterGroupFilter{Id: id}})).Task; task.DoneCount != 1 {
+		purge := &v1.PurgeDeadLettersRequest{Group: &v1.DeadLetterGroupFilter{Id: id}}
+		if task := must(s.PurgeDeadLetters(t.Context(), purge)).Task; task.DoneCount != 1 {
 			t.Errorf("the purge of %s: %v", id, task)
 		}
 	}

@@ -84,8 +84,8 @@ func GroupDeadLetters(ctx context.Context, s shard.Source, f fsm.ExecutionFilter
 		}), total.merge)
 	})
 	dead := DeadLetters{
-		Count: total.count, Incomplete: total.incomplete, LastQueues: map[string]string{}, BeforeMS: dying.DeadBeforeMS, Tenants: total.tenants,
-		Blocked: total.blocked,
+		Count: total.count, Incomplete: total.incomplete, LastQueues: map[string]string{}, BeforeMS: dying.DeadBeforeMS,
+		Tenants: total.tenants, Blocked: total.blocked,
 	}
 	// A complete count ends at its last death, which is earlier still, and so safer if a leader's clock is behind this node's.
 	if !total.incomplete && total.count > 0 {

@@ -78,7 +78,8 @@ func (t *deadTally) add(e *storagev1.Execution, f fsm.Failure, redacted bool) {
 	}
 	if f.AtMS > g.last.atMS {
 		g.last = groupSample{
-			f.AtMS, fsm.ExecutionID(e), strings.Clone(e.Template.GetQueue()), strings.Clone(f.Error), strings.Clone(f.Type), strings.Clone(f.Location),
+			f.AtMS, fsm.ExecutionID(e), strings.Clone(e.Template.GetQueue()),
+			strings.Clone(f.Error), strings.Clone(f.Type), strings.Clone(f.Location),
 		}
 	}
 }

@@ -47,8 +47,9 @@ func Command() *cmd.Command {
 			},
 			{
 				Name: "groups", Usage: "Count dead letters by task and error",
-				Description: "Dead letters are grouped by task, error type and location. If a worker reports no location, errors that differ\n" +
-					"only in numbers, IDs and email addresses are one group. Pass a group's ID to the other commands with --group.\n\n" +
+				Description: "Dead letters are grouped by task, error type and location. If a worker reports no location, errors\n" +
+					"that differ only in numbers, IDs and email addresses are one group. Pass a group's ID to the other\n" +
+					"commands with --group.\n\n" +
 					"'carillon executions groups' also counts the executions that are still being retried.",
 				Examples: `# See which errors caused the mail queue's dead letters.
 					carillon dead-letters groups --queue mail`,
@@ -78,7 +79,8 @@ func Command() *cmd.Command {
 					# Resume an order whose child "ship" failed, and start that child again.
 					carillon dead-letters requeue --job order-42 --forget ship`,
 				Sections: selection.DeadLetterSections("task queue job group all", cmd.Section{
-					Heading: "changing what runs:", Names: "to-queue payload payload-file content-type use-current-definition repeat-step forget",
+					Heading: "changing what runs:",
+					Names:   "to-queue payload payload-file content-type use-current-definition repeat-step forget",
 				}),
 				Flags: selection.DeadLetterFlags(append(taskFlags,
 					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),

@@ -118,7 +118,9 @@ func retryExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.Execut
 	if c.IsSet("idempotency-key") {
 		return c.Usagef("--idempotency-key needs the ID of an execution; with a filter, use --request-id")
 	}
-	req := &carillonv1.RetryExecutionsRequest{Where: filter, All: c.Bool("all"), RequestId: c.String("request-id"), DryRun: c.Bool("dry-run")}
+	req := &carillonv1.RetryExecutionsRequest{
+		Where: filter, All: c.Bool("all"), RequestId: c.String("request-id"), DryRun: c.Bool("dry-run"),
+	}
 	done := tasks.DoneLabel(c, "retried")
 	task, err := c.Client.RetryExecutions(ctx, req, tasks.PrintingProgress(c, done))
 	return tasks.ShowResumable(c, done, req.RequestId, task, err)

@@ -32,8 +32,8 @@ func Command() *cmd.Command {
 			},
 			{
 				Name: "list", Usage: "List executions",
-				Description: "The table has the unfinished executions first, and then the finished ones with the latest first. RAN is the run\n" +
-					"time of the last attempt. With --sequence-key, the unfinished ones are in the order of their sequence.",
+				Description: "The table has the unfinished executions first, and then the finished ones with the latest first. RAN is\n" +
+					"the run time of the last attempt. With --sequence-key, the unfinished ones are in the order of their sequence.",
 				Examples: `# List the executions in the mail queue that are waiting for a retry.
 					carillon executions list --queue mail --state retrying
 					# List the latest runs of one task.

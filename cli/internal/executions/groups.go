@@ -50,7 +50,8 @@ func Groups(ctx context.Context, c *cmd.Call, f *carillonv1.ExecutionFilter) err
 	}
 	what, header, cells := "executions", []string{"GROUP", "RETRYING", "DEAD", "FIRST", "LAST", "TASK", "ERROR"}, failingGroupCells
 	if selection.IsOnlyDead(f) {
-		what, header, cells = "dead letters", []string{"GROUP", "COUNT", "REASON", "LAST", "QUEUES", "FIRST", "TASK", "ERROR"}, deadGroupCells
+		what, cells = "dead letters", deadGroupCells
+		header = []string{"GROUP", "COUNT", "REASON", "LAST", "QUEUES", "FIRST", "TASK", "ERROR"}
 	}
 	more, err := output.List(c.Print, "groups", output.Items(res.GetGroups()), c.Int("limit"), header, cells)
 	if err != nil {
@@ -71,8 +72,8 @@ func Groups(ctx context.Context, c *cmd.Call, f *carillonv1.ExecutionFilter) err
 
 func failingGroupCells(g *carillonv1.DeadLetterGroup) []string {
 	return []string{
-		cell.OrDash(g.GetId()), fmt.Sprint(g.GetRetryingCount()), fmt.Sprint(g.GetCount() - g.GetRetryingCount()), cell.Time(g.GetFirstTime()),
-		cell.Time(g.GetLastTime()), groupTasks(g), groupError(g),
+		cell.OrDash(g.GetId()), fmt.Sprint(g.GetRetryingCount()), fmt.Sprint(g.GetCount() - g.GetRetryingCount()),
+		cell.Time(g.GetFirstTime()), cell.Time(g.GetLastTime()), groupTasks(g), groupError(g),
 	}
 }
 

@@ -89,7 +89,8 @@ func CancelRequest(f *v1.ExecutionFilter, all bool) *v1.CancelExecutionsRequest 
 	if !hasOnly(f, "queue", "label", "id_prefix") {
 		return &v1.CancelExecutionsRequest{Where: f}
 	}
-	return &v1.CancelExecutionsRequest{Filter: &v1.JobFilter{Tenant: f.Tenant, Queue: f.Queue, Label: f.Label, IdPrefix: f.IdPrefix, All: all}}
+	filter := &v1.JobFilter{Tenant: f.Tenant, Queue: f.Queue, Label: f.Label, IdPrefix: f.IdPrefix, All: all}
+	return &v1.CancelExecutionsRequest{Filter: filter}
 }
 
 // DeadLetters is the part of a requeue or a purge that selects. At most one field is set.

@@ -34,7 +34,8 @@ var filters = []flags.Flag{
 	flags.String("kind", "Select this `KIND`: schedule, trigger, backfill or step; finished steps are listed only with step").
 		Sets("where.kind", "kind"),
 	flags.String("sequence-key", "Select executions with this sequence `KEY`").Sets("where.sequence_key", "sequence.key", "sequence_key"),
-	flags.Bool("suspended", "Select executions that sleep or wait for a signal or child, which --state retrying leaves out").Sets("suspended"),
+	flags.Bool("suspended", "Select executions that sleep or wait for a signal or child, which --state retrying leaves out").
+		Sets("suspended"),
 	flags.String("dead-reason", "Select dead letters by `REASON`: failed, poisoned (too many consecutive lost leases), or restored "+
 		"(from a backup)").Sets("where.dead_reason"),
 }
@@ -91,7 +92,8 @@ func read(c *cmd.Call, reasonFlag string) (*v1.ExecutionFilter, error) {
 	f := &v1.ExecutionFilter{
 		Tenant: c.Tenant, Queue: c.String("queue"), JobId: c.String("job"), IdPrefix: c.String("prefix"), Task: c.String("task"),
 		Handler: c.String("handler"), Label: c.StringSlice("label"), Kind: kind, Failing: c.Bool("failing"), DeadReason: reason,
-		ErrorContains: c.String("error-contains"), Group: c.String("group"), SequenceKey: c.String("sequence-key"), Since: since, Before: before,
+		ErrorContains: c.String("error-contains"), Group: c.String("group"), SequenceKey: c.String("sequence-key"),
+		Since: since, Before: before,
 	}
 	switch {
 	case strings.EqualFold(c.String("state"), "running"):
@@ -112,7 +114,7 @@ func ReadDead(c *cmd.Call) (*v1.ExecutionFilter, error) {
 	case err != nil:
 		return nil, err
 	case len(f.State) > 0 && !IsOnlyDead(f):
-		return nil, c.Usagef("--state %s selects no dead letters; the 'carillon executions' commands handle the other states", c.String("state"))
+		return nil, c.Usagef("--state %s selects no dead letters; use 'carillon executions' for the other states", c.String("state"))
 	}
 	f.State, f.Failing = []v1.ExecutionState{v1.ExecutionState_EXECUTION_STATE_DEAD}, false
 	return f, nil

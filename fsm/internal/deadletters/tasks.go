@@ -12,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -135,11 +136,18 @@ func (dl *Queue) scan(t *storagev1.Task, prefix []byte, limit int, hasBudget fun
 // selects reports whether a dead letter matches the task's filter, and existed when the task started.
 func (dl *Queue) selects(t *storagev1.Task, e *storagev1.Execution) bool {
 	f := t.Filter
+	// An undelete can bring an error's location to a level whose other replicas know only the groups by pattern.
+	group := dl.groupOf(f)
+	if group != "" && dl.Tx.Meta.Level < bound.SelectionLevel {
+		if group != filters.DeadGroupID(spec.DeadReason(e), filters.ErrorPattern(e.Error)) {
+			return false
+		}
+	}
 	s := f.GetSelection()
 	if s == nil {
 		s = &storagev1.Selection{
 			Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(), BeforeMs: f.GetBeforeMs(), DeadReason: f.GetReason(),
-			ErrorContains: f.GetErrorContains(), Group: dl.groupOf(f), SequenceKey: dl.sequenceKeyOf(f),
+			ErrorContains: f.GetErrorContains(), Group: group, SequenceKey: dl.sequenceKeyOf(f),
 		}
 	}
 	return e.FinishedMs <= t.CreatedMs && filters.Selects(dl.Tx, s, e)

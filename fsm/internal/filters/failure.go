@@ -146,8 +146,7 @@ func (f Failure) FirstMS() int64 {
 	return f.AtMS
 }
 
-// hasGroup accepts the ids of both ways of grouping. Attempts have no type or location below bound.SelectionLevel, so only the first can
-// match there.
+// hasGroup accepts the ids of both ways of grouping.
 func (f Failure) hasGroup(id string) bool {
 	return id == f.patternGroupID() || (f.Type != "" || f.Location != "") && id == f.GroupID()
 }

@@ -42,7 +42,8 @@ func (f *ExecutionFilter) onlyDead() bool {
 // selections translates the filter. An execution must match all of them.
 func (f *ExecutionFilter) selections(labels []LabelFilter) []*storagev1.Selection {
 	own := &storagev1.Selection{
-		Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Kind: f.Kind, Handler: f.Handler, SequenceKey: f.SequenceKey, Suspended: f.Suspended,
+		Tenant: f.Tenant, JobId: f.JobID, Queue: f.Queue, Kind: f.Kind, Handler: f.Handler,
+		SequenceKey: f.SequenceKey, Suspended: f.Suspended,
 	}
 	if f.State != storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
 		own.States = []storagev1.ExecutionState{f.State}

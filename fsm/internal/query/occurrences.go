@@ -216,13 +216,15 @@ func (c *occurrenceLister) addExecution(e *storagev1.Execution) {
 
 func (c *occurrenceLister) addWithout(nominalMS int64, why string) {
 	c.add(listedOccurrence{
-		order: occurrenceOrder(nominalMS, keys.CharSchedule, ""), Occurrence: Occurrence{FromMS: nominalMS, ToMS: nominalMS, Count: 1, Why: why},
+		order:      occurrenceOrder(nominalMS, keys.CharSchedule, ""),
+		Occurrence: Occurrence{FromMS: nominalMS, ToMS: nominalMS, Count: 1, Why: why},
 	})
 }
 
 func (c *occurrenceLister) addVerdict(v *storagev1.RangeVerdict, incarnation uint64, discriminator string) {
+	id := keys.Identity{Incarnation: incarnation, NominalMS: v.FromMs, Discriminator: discriminator}
 	c.add(listedOccurrence{
-		order:      c.orderOf(&keys.Identity{Incarnation: incarnation, NominalMS: v.FromMs, Discriminator: discriminator}, keys.CharRange, nil),
+		order:      c.orderOf(&id, keys.CharRange, nil),
 		Occurrence: Occurrence{FromMS: v.FromMs, ToMS: v.ToMs, Count: v.Count, Why: v.Why, RecordedMS: v.RecordedMs},
 		verdict:    v,
 	})

@@ -19,7 +19,8 @@ import (
 // task, because LimitTaskFilter then leaves only the names that are public.
 func needWhere(s *scope, p access.Permission, where *v1.ExecutionFilter) error {
 	tenant := namedOrDefault(s.tenant)
-	mayRevealTask := where.Task != "" && (p != access.Read || s.principal.Allows(access.ReadPayloads, tenant.name, cmp.Or(where.Queue, access.Any)))
+	readsSomePayloads := s.principal.Allows(access.ReadPayloads, tenant.name, cmp.Or(where.Queue, access.Any))
+	mayRevealTask := where.Task != "" && (p != access.Read || readsSomePayloads)
 	if mayRevealTask || where.Handler != "" || where.ErrorContains != "" || where.Group != "" {
 		return s.need(access.ReadPayloads, tenant, named(where.Queue, allNames))
 	}

@@ -25,7 +25,8 @@ func (v *Violations) TaskFilter(f *carillonv1.JobFilter) *storagev1.Filter {
 		v.Add("filter", "is empty; give a queue, a label or an id_prefix, or set all to select the whole tenant")
 	}
 	return &storagev1.Filter{
-		Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, IdPrefix: f.IdPrefix, Labels: v.labelSelectors("filter.label", f.Label),
+		Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, IdPrefix: f.IdPrefix,
+		Labels: v.labelSelectors("filter.label", f.Label),
 	}
 }
 

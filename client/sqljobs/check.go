@@ -10,16 +10,26 @@ import (
 	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/client"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // These limits hold for every server, whatever its settings. A test compares them with a real one.
 const (
-	maxKeyBytes     = 128
-	maxPayloadBytes = 1 << 20
-	maxPairs        = 64
-	maxSteps        = 100
-	maxPriority     = 9
-	maxAttempts     = 1000
+	maxKeyBytes      = 128
+	maxLabelKeyBytes = 63
+	maxLabelBytes    = 256
+	maxHeaderBytes   = 4096
+	maxHeadersBytes  = 16 << 10
+	maxPairs         = 64
+	maxSteps         = 100
+	maxPriority      = 9
+	maxAttempts      = 1000
+)
+
+// The default and the largest value of a server's --max-payload-bytes.
+const (
+	defaultMaxPayload = 256 << 10
+	largestMaxPayload = 1 << 20
 )
 
 // maxSequenceKeyBytes is the width of the sequence_key column.
@@ -51,12 +61,43 @@ func checkJob(job client.Job) error {
 	return cmp.Or(
 		checkName("id", job.ID), checkName("tenant", job.Tenant), checkName("queue", job.Queue),
 		checkIdempotencyKey(job.IdempotencyKey),
-		checkSize("payload", len(job.Payload), maxPayloadBytes), checkSize("fairness_key", len(job.FairnessKey), maxKeyBytes),
+		checkSize("fairness_key", len(job.FairnessKey), maxKeyBytes), checkPairs("labels", job.Labels, maxLabelKeyBytes, maxLabelBytes),
+		checkSize("unique_key", len(job.UniqueKey), maxKeyBytes), checkSize("debounce_key", len(job.DebounceKey), maxKeyBytes),
 		checkDuration("lease", job.Lease, time.Second), checkDuration("attempt_timeout", job.AttemptTimeout, time.Second),
 		checkDuration("retention", job.Retention, time.Minute), checkDuration("run_timeout", job.RunTimeout, time.Second),
 		checkDuration("cleanup_timeout", job.CleanupTimeout, time.Second),
 		checkDuration("schedule.every.interval", job.Schedule.GetEvery().GetInterval().AsDuration(), time.Second),
 	)
+}
+
+// checkPayloads checks the payloads of a job and its steps, and returns the size of the largest.
+func checkPayloads(spec *carillonv1.JobSpec, limit int) (largest int, err error) {
+	largest = len(spec.Payload)
+	total := largest
+	err = checkSize("payload", largest, limit)
+	for i, step := range spec.Steps {
+		size := len(step.GetPayload()) + len(step.GetPayloadText()) + len(step.GetPayloadJson())
+		largest, total = max(largest, size), total+size
+		err = cmp.Or(err, checkSize(fmt.Sprintf("steps[%d].payload", i), size, limit))
+	}
+	return largest, cmp.Or(err, checkSize("payload, with those of the steps,", total, largestMaxPayload))
+}
+
+func checkHeaders(headers map[string]string) error {
+	total := 0
+	for key, value := range headers {
+		total += len(key) + len(value)
+	}
+	return cmp.Or(checkPairs("headers", headers, maxKeyBytes, maxHeaderBytes), checkSize("headers", total, maxHeadersBytes))
+}
+
+func checkPairs(field string, pairs map[string]string, maxKey, maxValue int) error {
+	for key, value := range pairs {
+		if len(key) > maxKey || len(value) > maxValue {
+			return fmt.Errorf("%s[%.140q] is too long; a key may have %d bytes, and a value %d", field, key, maxKey, maxValue)
+		}
+	}
+	return nil
 }
 
 func checkName(field, name string) error {

@@ -29,7 +29,7 @@ const (
 // Jobs with the same tenant, queue and SequenceKey are created in the order of their rows, and therefore run in that order.
 //
 // A job with a malformed name or key, or a size or number that no server accepts, fails with [client.ErrInvalid] and leaves tx
-// usable. The server makes the remaining checks, and the relay parks a row that fails them.
+// usable; see also [Jobs.WithMaxPayloadBytes]. The server makes the remaining checks, and the relay parks a row that fails them.
 func (j *Jobs) Enqueue(ctx context.Context, tx Execer, job client.Job) error {
 	return j.enqueue(ctx, tx, "", []client.Job{job})
 }
@@ -55,7 +55,7 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 	texts := make([]string, len(jobs))
 	for i, job := range jobs {
 		var err error
-		if texts[i], err = encodeJob(ctx, job, sequenceKey); err != nil && len(jobs) == 1 {
+		if texts[i], err = j.encodeJob(ctx, job, sequenceKey); err != nil && len(jobs) == 1 {
 			return fmt.Errorf("enqueue: %w: %w", client.ErrInvalid, err)
 		} else if err != nil {
 			return fmt.Errorf("enqueue jobs[%d]: %w: %w", i, client.ErrInvalid, err)
@@ -88,12 +88,17 @@ func (j *Jobs) checkTransaction(ctx context.Context, tx Execer) error {
 	if j.isStrict {
 		return fmt.Errorf("enqueue: %w: %s", client.ErrInvalid, problem)
 	}
-	var stack [5]uintptr // deep enough to reach the caller of package pgxjobs
-	runtime.Callers(1, stack[:])
-	if _, hasWarned := j.warned.LoadOrStore(stack, nil); !hasWarned {
-		client.Logger(ctx).Warn("enqueue: " + problem)
-	}
+	j.warnOnce(ctx, problem)
 	return nil
+}
+
+// warnOnce logs a warning once for each place in the program that causes it.
+func (j *Jobs) warnOnce(ctx context.Context, problem string, args ...any) {
+	var stack [5]uintptr // deep enough to reach the caller of package pgxjobs
+	runtime.Callers(2, stack[:])
+	if _, hasWarned := j.warned.LoadOrStore(stack, nil); !hasWarned {
+		client.Logger(ctx).Warn("enqueue: "+problem, args...)
+	}
 }
 
 // isTransaction recognizes pools and connections by their methods, which wrappers inherit. It trusts unknown types.
@@ -110,11 +115,17 @@ func isTransaction(tx Execer) bool {
 }
 
 // encodeJob checks a job and returns the value of its job column.
-func encodeJob(ctx context.Context, job client.Job, sequenceKey string) (string, error) {
-	if err := cmp.Or(checkJob(job), checkSequence(job, sequenceKey)); err != nil {
+func (j *Jobs) encodeJob(ctx context.Context, job client.Job, sequenceKey string) (string, error) {
+	spec := jobtrace.With(ctx, job.Spec())
+	largest, err := checkPayloads(spec, cmp.Or(j.maxPayload, largestMaxPayload))
+	if err := cmp.Or(err, checkJob(job), checkSequence(job, sequenceKey), checkHeaders(spec.Headers)); err != nil {
 		return "", err
 	}
-	text, err := protojson.Marshal(jobtrace.With(ctx, job.Spec()))
+	if j.maxPayload == 0 && largest > defaultMaxPayload {
+		j.warnOnce(ctx, "the row is parked if the server has the default payload limit of 256 KiB; "+
+			"pass its --max-payload-bytes to WithMaxPayloadBytes", "bytes", largest)
+	}
+	text, err := protojson.Marshal(spec)
 	if err != nil {
 		return "", err
 	}

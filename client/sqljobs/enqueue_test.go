@@ -45,32 +45,60 @@ func pairs(n int) map[string]string {
 	return m
 }
 
+// headersOf returns four headers with a total size.
+func headersOf(size int) map[string]string {
+	value := strings.Repeat("x", 4095)
+	return map[string]string{"a": value, "b": value, "c": value, "d": strings.Repeat("x", size-3*4096-1)}
+}
+
+func TestAPayloadAboveTheDefaultLimitWarnsUnlessTheLimitIsKnown(t *testing.T) {
+	onEachDatabase(t, func(f *fixture) {
+		ctx, tx, large := f.Context(), f.begin(), client.Job{Payload: make([]byte, 256<<10+1)}
+		f.must(f.jobs.Enqueue(ctx, tx, client.Job{Payload: large.Payload[1:]}))
+		f.must(f.jobs.WithMaxPayloadBytes(1<<20).Enqueue(ctx, tx, large))
+		for range 2 {
+			f.must(f.jobs.Enqueue(ctx, tx, large))
+		}
+		f.must(tx.Rollback())
+		if n := f.log.count("WithMaxPayloadBytes"); n != 1 {
+			f.Errorf("got %d warnings, want 1", n)
+		}
+	})
+}
+
 func TestEnqueueAgreesWithTheServerAtEachLimit(t *testing.T) {
 	text := func(n int) string { return strings.Repeat("x", n) }
 	onEachDatabase(t, func(f *fixture) {
 		for field, jobs := range map[string][2]client.Job{
-			"id":              {{ID: text(128)}, {ID: text(129)}},
-			"queue":           {{Queue: "aZ0._:@+{}-"}, {Queue: "a b"}},
-			"tenant":          {{Tenant: "e"}, {Tenant: "é"}},
-			"idempotency_key": {{IdempotencyKey: text(128)}, {IdempotencyKey: text(129)}},
-			"fairness_key":    {{FairnessKey: text(128)}, {FairnessKey: text(129)}},
-			"priority":        {{Priority: new(uint32(9))}, {Priority: new(uint32(10))}},
-			"max_attempts":    {{Retry: &client.RetryPolicy{MaxAttempts: 1000}}, {Retry: &client.RetryPolicy{MaxAttempts: 1001}}},
-			"labels":          {{Labels: pairs(64)}, {Labels: pairs(65)}},
-			"headers":         {{Headers: pairs(64)}, {Headers: pairs(65)}},
-			"lease":           {{Lease: time.Second}, {Lease: 999 * time.Millisecond}},
-			"attempt_timeout": {{AttemptTimeout: time.Second}, {AttemptTimeout: -time.Second}},
-			"retention":       {{Retention: time.Minute}, {Retention: 59 * time.Second}},
-			"interval":        {{Schedule: client.Every(time.Second)}, {Schedule: client.Every(time.Millisecond)}},
-			"unique_key":      {{UniqueKey: "a"}, {UniqueKey: "a", ID: "b"}},
-			"debounce_key":    {{DebounceKey: "a"}, {DebounceKey: "a", UniqueKey: "b"}},
-			"sequence_key":    {{SequenceKey: text(128)}, {SequenceKey: text(129)}},
-			"one-shot":        {{SequenceKey: "a"}, {SequenceKey: "a", Schedule: client.Every(time.Hour)}},
-			"UTF-8":           {{PayloadRef: "é"}, {PayloadRef: "\xff"}},
+			"id":               {{ID: text(128)}, {ID: text(129)}},
+			"queue":            {{Queue: "aZ0._:@+{}-"}, {Queue: "a b"}},
+			"tenant":           {{Tenant: "e"}, {Tenant: "é"}},
+			"idempotency_key":  {{IdempotencyKey: text(128)}, {IdempotencyKey: text(129)}},
+			"fairness_key":     {{FairnessKey: text(128)}, {FairnessKey: text(129)}},
+			"priority":         {{Priority: new(uint32(9))}, {Priority: new(uint32(10))}},
+			"max_attempts":     {{Retry: &client.RetryPolicy{MaxAttempts: 1000}}, {Retry: &client.RetryPolicy{MaxAttempts: 1001}}},
+			"labels":           {{Labels: pairs(64)}, {Labels: pairs(65)}},
+			"headers":          {{Headers: pairs(64)}, {Headers: pairs(65)}},
+			"lease":            {{Lease: time.Second}, {Lease: 999 * time.Millisecond}},
+			"attempt_timeout":  {{AttemptTimeout: time.Second}, {AttemptTimeout: -time.Second}},
+			"retention":        {{Retention: time.Minute}, {Retention: 59 * time.Second}},
+			"interval":         {{Schedule: client.Every(time.Second)}, {Schedule: client.Every(time.Millisecond)}},
+			"unique_key":       {{UniqueKey: "a"}, {UniqueKey: "a", ID: "b"}},
+			"debounce_key":     {{DebounceKey: "a"}, {DebounceKey: "a", UniqueKey: "b"}},
+			"sequence_key":     {{SequenceKey: text(128)}, {SequenceKey: text(129)}},
+			"one-shot":         {{SequenceKey: "a"}, {SequenceKey: "a", Schedule: client.Every(time.Hour)}},
+			"unique_key has":   {{UniqueKey: text(128)}, {UniqueKey: text(129)}},
+			"debounce_key has": {{DebounceKey: text(128)}, {DebounceKey: text(129)}},
+			`labels["k"]`:      {{Labels: map[string]string{"k": text(256)}}, {Labels: map[string]string{"k": text(257)}}},
+			`labels["x`:        {{Labels: map[string]string{text(63): ""}}, {Labels: map[string]string{text(64): ""}}},
+			`headers["k"]`:     {{Headers: map[string]string{"k": text(4096)}}, {Headers: map[string]string{"k": text(4097)}}},
+			"headers has":      {{Headers: headersOf(16 << 10)}, {Headers: headersOf(16<<10 + 1)}},
+			"payload has":      {{Payload: make([]byte, 256<<10)}, {Payload: make([]byte, 256<<10+1)}},
+			"UTF-8":            {{PayloadRef: "é"}, {PayloadRef: "\xff"}},
 		} {
 			for i, want := range []error{nil, client.ErrInvalid} {
 				_, serverErr := f.server().Client().Create(f.Context(), jobs[i])
-				err := f.jobs.Enqueue(f.Context(), f.db, jobs[i])
+				err := f.jobs.WithMaxPayloadBytes(256<<10).Enqueue(f.Context(), f.db, jobs[i])
 				if !errors.Is(serverErr, want) || !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), field) {
 					f.Errorf("%s: Enqueue returned %v and the server %v, want %v", field, err, serverErr, want)
 				}
@@ -82,14 +110,17 @@ func TestEnqueueAgreesWithTheServerAtEachLimit(t *testing.T) {
 func TestAnInvalidJobInsertsNothingAndLeavesTheTransactionUsable(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		ctx, tx := f.Context(), f.begin()
+		steps := []client.Step{{Name: "a", Payload: []byte("abc")}}
 		for want, err := range map[string]error{
-			"jobs[1]":               f.jobs.EnqueueBatch(ctx, tx, []client.Job{{}, {Queue: "a b"}}),
-			"payload has 1048577":   f.jobs.Enqueue(ctx, tx, client.Job{Payload: make([]byte, 1<<20+1)}),
-			"job has":               f.jobs.Enqueue(ctx, tx, client.Job{PayloadRef: strings.Repeat("x", 4<<20)}),
-			"create_before":         f.jobs.Enqueue(ctx, tx, client.Job{CreateBefore: time.Now()}),
-			"sequence_key differs":  f.jobs.EnqueueInSequence(ctx, tx, "a", client.Job{SequenceKey: "b"}),
-			"sequence_key has 256":  f.jobs.EnqueueInSequence(ctx, tx, strings.Repeat("x", 256), client.Job{}),
-			"sequence_key must be ": f.jobs.EnqueueInSequence(ctx, tx, "", client.Job{}),
+			"jobs[1]":                   f.jobs.EnqueueBatch(ctx, tx, []client.Job{{}, {Queue: "a b"}}),
+			"payload has 1048577":       f.jobs.Enqueue(ctx, tx, client.Job{Payload: make([]byte, 1<<20+1)}),
+			"steps[0].payload has 3":    f.jobs.WithMaxPayloadBytes(2).Enqueue(ctx, tx, client.Job{Steps: steps}),
+			"of the steps, has 1048577": f.jobs.Enqueue(ctx, tx, client.Job{Payload: make([]byte, 1<<20-2), Steps: steps}),
+			"job has":                   f.jobs.Enqueue(ctx, tx, client.Job{PayloadRef: strings.Repeat("x", 4<<20)}),
+			"create_before":             f.jobs.Enqueue(ctx, tx, client.Job{CreateBefore: time.Now()}),
+			"sequence_key differs":      f.jobs.EnqueueInSequence(ctx, tx, "a", client.Job{SequenceKey: "b"}),
+			"sequence_key has 256":      f.jobs.EnqueueInSequence(ctx, tx, strings.Repeat("x", 256), client.Job{}),
+			"sequence_key must be ":     f.jobs.EnqueueInSequence(ctx, tx, "", client.Job{}),
 		} {
 			if !errors.Is(err, client.ErrInvalid) || !strings.Contains(err.Error(), want) {
 				f.Errorf("got %v, want %q", err, want)

@@ -43,7 +43,9 @@ type Execer interface {
 type Jobs struct {
 	sql      *dialect.SQL
 	isStrict bool
-	// warned has the call stacks that have enqueued outside a transaction.
+	// maxPayload is the server's limit, or 0 if it is unknown.
+	maxPayload int
+	// warned has the warnings that have been logged, with their call stacks.
 	warned *sync.Map
 }
 
@@ -61,6 +63,19 @@ func (j *Jobs) Strict() *Jobs {
 	strict := *j
 	strict.isStrict = true
 	return &strict
+}
+
+// WithMaxPayloadBytes returns a copy of j that refuses larger payloads with client.ErrInvalid. Pass the server's --max-payload-bytes,
+// so that such a job fails before the commit, instead of being parked after it. It panics unless n is 1 to 1,048,576.
+//
+// Without it, a payload above 1 MiB, which no server accepts, is refused, and one above the default of 256 KiB logs a warning.
+func (j *Jobs) WithMaxPayloadBytes(n int) *Jobs {
+	if n < 1 || n > largestMaxPayload {
+		panic(fmt.Sprintf("sqljobs: the payload limit is %d bytes; 1 to %d are allowed", n, largestMaxPayload))
+	}
+	limited := *j
+	limited.maxPayload = n
+	return &limited
 }
 
 // Schema returns the statements that create both tables and their indexes, unless they exist.

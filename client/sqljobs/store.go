@@ -35,6 +35,11 @@ func NewStore[Tx any](d Dialect, adapter Adapter[Tx]) *Store[Tx] {
 	return &Store[Tx]{jobs, adapter, once.Table[Tx]{Driver: adapter, SQL: jobs.sql, IsStrict: true}}
 }
 
+// WithMaxPayloadBytes returns a copy of s that refuses larger payloads; see [Jobs.WithMaxPayloadBytes].
+func (s *Store[Tx]) WithMaxPayloadBytes(n int) *Store[Tx] {
+	return &Store[Tx]{s.jobs.WithMaxPayloadBytes(n), s.adapter, s.records}
+}
+
 // Enqueue inserts jobs into the outbox as part of tx; see [Jobs.EnqueueBatch].
 func (s *Store[Tx]) Enqueue(ctx context.Context, tx Tx, jobs ...client.Job) error {
 	return s.jobs.EnqueueBatch(ctx, adapted[Tx]{s.adapter, tx}, jobs)

@@ -44,6 +44,14 @@ export function checkDialect(library: string, actual: string, expected: Dialect)
 /** The transactions that have an open savepoint. If two overlapped, rolling back one would undo a part of the other. */
 const hasSavepoint = new WeakSet<object>();
 
+export async function withoutOverlap(tx: object, inSavepoint: () => Promise<unknown>): Promise<void> {
+  if (hasSavepoint.has(tx)) {
+    throw new NonRetryable("once: another call is still running in this transaction; await each call before the next");
+  }
+  hasSavepoint.add(tx);
+  await inSavepoint().finally(() => hasSavepoint.delete(tx));
+}
+
 /** Returns the adapter for a transaction that the application has begun, and will end. */
 export function joined<Tx extends object>(tx: Tx, runStatement: RunStatement, inTransaction: SqlAdapter["inTransaction"]): SqlAdapter<Tx> {
   return {
@@ -53,11 +61,7 @@ export function joined<Tx extends object>(tx: Tx, runStatement: RunStatement, in
       if (!(await inTransaction())) {
         throw new Error("once: the transaction has already ended");
       }
-      if (hasSavepoint.has(tx)) {
-        throw new NonRetryable("once: another call is still running in this transaction; await each call before the next");
-      }
-      hasSavepoint.add(tx);
-      try {
+      await withoutOverlap(tx, async () => {
         await runStatement("SAVEPOINT carillon_once", []);
         try {
           await body(tx, { runStatement });
@@ -67,9 +71,7 @@ export function joined<Tx extends object>(tx: Tx, runStatement: RunStatement, in
         } finally {
           await runStatement("RELEASE SAVEPOINT carillon_once", []);
         }
-      } finally {
-        hasSavepoint.delete(tx);
-      }
+      });
     },
   };
 }

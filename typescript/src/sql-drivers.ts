@@ -1,5 +1,7 @@
 /** The connections of pg, mysql2 and SQLite, which applications pass directly or inside an ORM. */
 import { rowsOrCount, type RunStatement } from "./sql-adapter.js";
+import { inDialect } from "./sql-dialects.js";
+import { insertJob, watchForRollback, type Insert } from "./sql-insert.js";
 
 /** A `Client` or `PoolClient` of `pg`. */
 export interface PgClient {
@@ -70,6 +72,18 @@ export async function isInMySqlTransaction(connection: MySqlConnection): Promise
   const [inTransaction, autocommit] = [1, 2];
   const [result] = await connection.query("DO 0");
   return ((result as { serverStatus: number }).serverStatus & (inTransaction | autocommit)) !== autocommit;
+}
+
+export function mysqlInsert(connection: MySqlConnection): Insert {
+  return async (row) => {
+    const inner = (connection as { connection?: { query?: unknown } }).connection; // It also receives the SQL of rollback().
+    const isRolledBack = typeof inner?.query === "function" ? watchForRollback(inner, "query") : () => false;
+    if (!(await isInMySqlTransaction(connection)) || isRolledBack()) {
+      return false;
+    }
+    await mysqlStatements(connection)(...inDialect("mysql", insertJob, row));
+    return true;
+  };
 }
 
 /** Borrows a client for a transaction. After a failure, the client is rolled back, or else discarded. */

@@ -1,8 +1,9 @@
 /** The adapter for Drizzle. */
 import { NonRetryable } from "./execution.js";
 import { checkDialect, isSelect, joined, rowsOrCount, type Dialect, type RunStatement, type SqlAdapter } from "./sql-adapter.js";
-import { isInMySqlTransaction, isInPgTransaction, withMySqlConnection, withPgClient } from "./sql-drivers.js";
+import { isInMySqlTransaction, isInPgTransaction, mysqlInsert, withMySqlConnection, withPgClient } from "./sql-drivers.js";
 import type { MySqlConnection, MySqlPool, PgClient, PgPool, PooledClient, PooledConnection } from "./sql-drivers.js";
+import { postgresqlInsert, withInsert } from "./sql-insert.js";
 
 interface Session {
   /** The driver's pool or connection. */
@@ -30,7 +31,11 @@ export function drizzleAdapter(db: Drizzle, dialect: Dialect): SqlAdapter {
   checkDialect("Drizzle", entityKind(db.dialect).toLowerCase().replace(/(a?sync)?dialect$/, "").replace(/^pg$/, "postgresql"), dialect);
   const runStatement = statements(db, dialect);
   if ("rollback" in db) {
-    return joined(db, runStatement, () => isOpen(db.session));
+    const adapter = joined(db, runStatement, () => isOpen(db.session));
+    if (entityKind(db.session) === "MySql2Session") {
+      return withInsert(adapter, mysqlInsert(db.session.client as MySqlConnection));
+    }
+    return dialect === "postgresql" ? withInsert(adapter, postgresqlInsert(runStatement)) : adapter;
   }
   return {
     inTransaction: () => false,

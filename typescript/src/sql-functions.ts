@@ -2,12 +2,14 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { NonRetryable, type Execution } from "./execution.js";
 import type { Dialect, SqlAdapter } from "./sql-adapter.js";
-import { inDialect, pruneStatement } from "./sql-dialects.js";
+import { pruneStatement } from "./sql-dialects.js";
 import { drizzleAdapter, isDrizzle } from "./sql-drizzle.js";
+import { insertRow } from "./sql-insert.js";
 import { isKnex, knexAdapter } from "./sql-knex.js";
 import { isKysely, kyselyAdapter } from "./sql-kysely.js";
 import { asBytes, asJson, deleteAll, OnceCall, type Format, type OnceOptions } from "./sql-once.js";
-import { checkTransaction, insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+import { checkTransaction, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+import { isPostgresJs, postgresJsAdapter } from "./sql-postgres-js.js";
 
 /** A database or transaction of Drizzle, Kysely or Knex, or an adapter. */
 export type Orm = SqlAdapter | ({ transaction: unknown } & ({ $with: unknown } | { withoutPlugins: unknown } | { transactionProvider: unknown }));
@@ -46,6 +48,7 @@ function ormAdapter(db: object, dialect: Dialect): SqlAdapter | undefined {
   if (isDrizzle(db)) return drizzleAdapter(db, dialect);
   if (isKysely(db)) return kyselyAdapter(db, dialect);
   if (isKnex(db)) return knexAdapter(db, dialect);
+  if (isPostgresJs(db) && dialect === "postgresql") return postgresJsAdapter(db);
   return undefined;
 }
 
@@ -83,11 +86,7 @@ export function functionsFor(dialect: Dialect, driverAdapter: (db: object) => Sq
   return {
     async enqueue(tx: object, job: Job, options?: OutboxOptions): Promise<void> {
       const row = outboxRow(job, options);
-      const { adapter } = adapt(tx);
-      // Without an await, the insert is queued ahead of the caller's next statement, which may be COMMIT.
-      const isInside = adapter.inTransaction();
-      checkTransaction(isInside !== true && !(await isInside));
-      await adapter.runStatement(...inDialect(dialect, insertJob, row));
+      checkTransaction(!(await insertRow(adapt(tx).adapter, dialect, row)));
     },
     once: onceAs(asJson),
     onceBytes: onceAs(asBytes),

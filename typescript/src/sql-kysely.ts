@@ -1,16 +1,28 @@
 /** The adapter for Kysely. */
 import { isSelect, joined, type Dialect, type RunStatement, type SqlAdapter } from "./sql-adapter.js";
+import { inDialect } from "./sql-dialects.js";
 import { withoutAutocommit } from "./sql-drivers.js";
+import { insertJob, postgresqlInsert, watchForRollback, withInsert } from "./sql-insert.js";
+import { warnOfUsage } from "./usage.js";
+
+interface Connection {
+  executeQuery(query: object): Promise<{ rows: unknown[]; numAffectedRows?: bigint }>;
+}
+
+interface Executor {
+  /** Lends the transaction's connection exclusively, except that COMMIT and ROLLBACK do not wait for it in older versions. */
+  provideConnection<Result>(body: (connection: Connection) => Promise<Result>): Promise<Result>;
+}
 
 interface Scope {
   execute(body: (db: Kysely) => Promise<unknown>): Promise<unknown>;
 }
 
 /** The parts of a database or transaction that are used. */
-interface Kysely {
+interface Kysely extends Connection {
   isTransaction: boolean;
   withoutPlugins(): Kysely;
-  executeQuery(query: object): Promise<{ rows: unknown[]; numAffectedRows?: bigint }>;
+  getExecutor(): Executor;
   connection(): Scope;
   transaction(): Scope;
 }
@@ -21,7 +33,7 @@ export function isKysely(db: object): db is Kysely {
 
 export function kyselyAdapter(db: Kysely, dialect: Dialect): SqlAdapter {
   if (db.isTransaction) {
-    return joined(db, statements(db), () => true); // Kysely refuses statements once the transaction has ended.
+    return transactionAdapter(db, dialect);
   }
   return {
     inTransaction: () => false,
@@ -40,10 +52,57 @@ export function kyselyAdapter(db: Kysely, dialect: Dialect): SqlAdapter {
   };
 }
 
+/**
+ * Up to 0.28.10, Kysely runs statements on a transaction that has ended. Later versions refuse them, but at first only after the response
+ * to ROLLBACK. The executor's shape shows the version even in a minified bundle, and an unknown shape only costs the checks.
+ */
+function transactionAdapter(tx: Kysely, dialect: Dialect): SqlAdapter {
+  const executor = tx.getExecutor();
+  const run = statements(tx);
+  if (Object.getOwnPropertySymbols(executor.constructor).length > 0) {
+    return joined(tx, run, () => true);
+  }
+  if (Object.getPrototypeOf(executor.constructor) !== Function.prototype) {
+    const risk = "so a late call can join the next transaction of its connection";
+    warnOfUsage(console, `this version of Kysely does not notice that a transaction has ended, ${risk}; upgrade to 0.28.11 or newer`);
+  }
+  if (dialect === "postgresql") {
+    return withInsert(joined(tx, run, () => true), postgresqlInsert(run)); // The savepoint of once fails outside a transaction.
+  }
+
+  async function ifOpen(body: (run: RunStatement) => unknown): Promise<boolean> {
+    await run("SELECT 1", []); // provideConnection bypasses Kysely's own check.
+    return executor.provideConnection(async (connection) => {
+      const isRolledBack = watchForRollback(connection, "executeQuery");
+      const direct = statementsOn(connection);
+      if (!(await isOpen(direct, dialect)) || isRolledBack()) {
+        return false;
+      }
+      await body(direct);
+      return true;
+    });
+  }
+  const adapter = joined(tx, run, () => ifOpen(() => {}));
+  return withInsert(adapter, (row) => ifOpen((direct) => direct(...inDialect(dialect, insertJob, row))));
+}
+
+/** Outside a transaction, MySQL forgets a savepoint immediately. Inside one, SQLite refuses to begin another. */
+async function isOpen(run: RunStatement, dialect: Dialect): Promise<boolean> {
+  if (dialect === "sqlite") {
+    return run("BEGIN", []).then(() => run("COMMIT", []).then(() => false), () => true);
+  }
+  await run("SAVEPOINT carillon_probe", []);
+  return run("RELEASE SAVEPOINT carillon_probe", []).then(() => true, () => false);
+}
+
 function statements(db: Kysely): RunStatement {
+  return statementsOn(db.withoutPlugins());
+}
+
+function statementsOn(connection: Connection): RunStatement {
   return async (sql, parameters) => {
     const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
-    const { rows, numAffectedRows } = await db.withoutPlugins().executeQuery({ sql, parameters, query, queryId: { queryId: "carillon" } });
+    const { rows, numAffectedRows } = await connection.executeQuery({ sql, parameters, query, queryId: { queryId: "carillon" } });
     return isSelect(sql) ? rows : Number(numAffectedRows);
   };
 }

@@ -1,8 +1,9 @@
 import type { Execution } from "./execution.js";
 import type { SqlAdapter } from "./sql-adapter.js";
-import { beginAndCommit, isInMySqlTransaction, mysqlStatements, withMySqlConnection } from "./sql-drivers.js";
+import { beginAndCommit, isInMySqlTransaction, mysqlInsert, mysqlStatements, withMySqlConnection } from "./sql-drivers.js";
 import type { MySqlConnection, MySqlPool, PooledConnection } from "./sql-drivers.js";
 import { functionsFor, type OrmFunctions } from "./sql-functions.js";
+import { withInsert } from "./sql-insert.js";
 import type { OnceOptions } from "./sql-once.js";
 import type { Job, OutboxOptions } from "./sql-outbox.js";
 
@@ -37,7 +38,7 @@ function mysqlAdapter(db: object): SqlAdapter | undefined {
   if (typeof Reflect.get(db, "promise") === "function") {
     throw new TypeError("this connection or pool of mysql2 takes callbacks; pass the result of its promise()");
   }
-  return {
+  const adapter: SqlAdapter = {
     inTransaction: () => !("getConnection" in db) && isInMySqlTransaction(db as MySqlConnection),
     runStatement: mysqlStatements(db as MySqlConnection),
     runTransaction(body) {
@@ -47,4 +48,5 @@ function mysqlAdapter(db: object): SqlAdapter | undefined {
       return withMySqlConnection(db as MySqlPool<PooledConnection>, (tx) => beginAndCommit(mysqlStatements(tx), (adapter) => body(tx, adapter)));
     },
   };
+  return "getConnection" in db ? adapter : withInsert(adapter, mysqlInsert(db as MySqlConnection));
 }

@@ -2,6 +2,7 @@
 import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf";
 import { checkFields } from "./fields.js";
 import { JobSpecSchema, StepSchema, type JobSpec, type Step } from "./gen/carillon/v1/job_pb.js";
+import { checkLimits } from "./sql-limits.js";
 import { currentTrace, withTrace } from "./trace.js";
 
 /** A job, as a kind's `job` method returns it or as `createJob` takes it. */
@@ -16,29 +17,29 @@ export interface OutboxOptions {
    * without which the jobs may still run concurrently.
    */
   sequenceKey?: string;
+  /**
+   * The server's `--max-payload-bytes`, so that a larger job throws instead of being parked after the commit. Without it, a payload above
+   * 1 MiB, which no server accepts, is refused, and one above the default of 256 KiB logs a warning.
+   */
+  maxPayloadBytes?: number;
 }
 
 /** The most JSON that the relay sends in one request. */
 const maxJobBytes = 4 << 20;
 
-export const insertJob = "INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (?, ?, ?)";
-
 /** Refuses a job that would commit by itself. */
 export function checkTransaction(isOutside: boolean): void {
   if (isOutside) {
-    throw new Error("enqueue: want the connection that has begun the transaction, not a pool or an idle connection; with an ORM, pass its transaction");
+    const advice = "with an ORM, pass its transaction, and await the call before that ends";
+    throw new Error(`enqueue: want the connection that has begun the transaction, not a pool or an idle connection; ${advice}`);
   }
 }
 
-/** Returns the values for {@link insertJob}. It finds common mistakes while the producer can still roll back. */
-export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey }: OutboxOptions = {}): (string | null)[] {
+/** Returns the values of a job's row. It finds common mistakes while the producer can still roll back. */
+export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey, maxPayloadBytes }: OutboxOptions = {}): (string | null)[] {
   checkFields(JobSpecSchema, job, "enqueue");
   const spec = withTrace(create(JobSpecSchema, job), currentTrace());
-  for (const field of ["id", "tenant", "queue"] as const) {
-    if (!/^[A-Za-z0-9._:@+{}-]{0,128}$/.test(spec[field])) {
-      throw new RangeError(`${field}: want at most 128 letters, digits and ._:@+{}-, is ${JSON.stringify(spec[field].slice(0, 140))}`);
-    }
-  }
+  checkLimits(spec, maxPayloadBytes);
   if (!/^[ -~]{0,128}$/.test(idempotencyKey)) {
     throw new RangeError("idempotencyKey: want at most 128 printable ASCII characters");
   }

@@ -2,8 +2,10 @@ import type { Execution } from "./execution.js";
 import type { SqlAdapter } from "./sql-adapter.js";
 import { beginAndCommit, isInPgTransaction, pgStatements, withPgClient, type PgClient, type PgPool, type PooledClient } from "./sql-drivers.js";
 import { functionsFor, type OrmFunctions } from "./sql-functions.js";
+import { pipelinedPostgresqlInsert, withInsert } from "./sql-insert.js";
 import type { OnceOptions } from "./sql-once.js";
 import type { Job, OutboxOptions } from "./sql-outbox.js";
+import type { PostgresJsFunctions } from "./sql-postgres-js.js";
 import { warnOfUsage } from "./usage.js";
 
 export interface PgFunctions {
@@ -27,15 +29,15 @@ export interface PgFunctions {
   pruneOnce(pool: PgClient, ageMs: number): Promise<number>;
 }
 
-/** The outbox and `once` for PostgreSQL, through `pg`, an ORM or an adapter. */
-export const postgresql = functionsFor("postgresql", pgAdapter) as OrmFunctions & PgFunctions;
+/** The outbox and `once` for PostgreSQL, through `pg`, Postgres.js, an ORM or an adapter. */
+export const postgresql = functionsFor("postgresql", pgAdapter) as OrmFunctions & PostgresJsFunctions & PgFunctions;
 
 function pgAdapter(db: object): SqlAdapter | undefined {
   if (!("query" in db || "connect" in db)) {
     return undefined;
   }
   const client = db as PgClient;
-  return {
+  const adapter: SqlAdapter = {
     inTransaction() {
       if ("idleCount" in db) {
         return false;
@@ -53,6 +55,9 @@ function pgAdapter(db: object): SqlAdapter | undefined {
       return withPgClient(db as PgPool<PooledClient>, (tx) => beginAndCommit(pgStatements(tx), (adapter) => body(tx, adapter)));
     },
   };
+  // The status of a busy client may be out of date, because it can be waiting for the response to ROLLBACK.
+  const isBusy = Reflect.get(db, "readyForQuery") === false && (client.getTransactionStatus?.() ?? "I") !== "I";
+  return isBusy ? withInsert(adapter, pipelinedPostgresqlInsert(pgStatements(client))) : adapter;
 }
 
 /** Clients that do not report their status are accepted outside a transaction, and programs may rely on that. */

@@ -4,8 +4,9 @@ import { pruneStatement } from "./sql-dialects.js";
 import type { SqliteDatabase } from "./sql-drivers.js";
 import { isDrizzle } from "./sql-drizzle.js";
 import { functionsFor, type OrmFunctions, type TransactionOf } from "./sql-functions.js";
+import { insertJob } from "./sql-insert.js";
 import { asBytes, asJson, deleteAll, OnceCall, type Format, type OnceOptions } from "./sql-once.js";
-import { checkTransaction, insertJob, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
+import { checkTransaction, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 
 export interface SqliteFunctions {
   /** Inserts a job into the outbox, as part of the database's current transaction. */

@@ -5,12 +5,16 @@ import { mysql, postgresql, sqlite, type OnceOptions, type SqlAdapter } from "@c
 import { BetterSQLiteSession } from "drizzle-orm/better-sqlite3/session";
 import { drizzle as drizzleMySql } from "drizzle-orm/mysql2";
 import { drizzle as drizzlePg } from "drizzle-orm/node-postgres";
+import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
 import { BaseSQLiteDatabase, SQLiteSyncDialect } from "drizzle-orm/sqlite-core";
 import knex, { type Knex } from "knex";
-import { CamelCasePlugin, Kysely, MysqlDialect, PostgresDialect, sql, SqliteDialect, type Dialect, type Transaction } from "kysely";
+import { CamelCasePlugin, CompiledQuery, Kysely, MysqlDialect, PostgresDialect, SqliteDialect, type Dialect, type Transaction } from "kysely";
+import * as kysely10 from "kysely-0.28.10";
 import Sqlite from "libsql";
 import { createPool } from "mysql2";
 import pg from "pg";
+import postgres from "postgres";
+import postgres3 from "postgres-3";
 
 export type Functions = typeof postgresql | typeof mysql | typeof sqlite;
 /** Runs a statement in a transaction. */
@@ -29,12 +33,15 @@ export interface Orm {
 /** A leaked connection soon exhausts so small a pool. */
 const max = 3;
 
-function withKysely(functions: Functions, dialect: Dialect): Orm {
+/** The last version of Kysely that runs statements on a transaction after its end. */
+const OldKysely = kysely10.Kysely as unknown as typeof Kysely;
+
+function withKysely(functions: Functions, dialect: Dialect, Database = Kysely): Orm {
   type Tables = { effects: { name: string } };
-  const db = new Kysely<Tables>({ dialect, plugins: [new CamelCasePlugin()] });
-  const exec = (on: Kysely<Tables>) => (text: string) => sql.raw(text).execute(on).then(() => {});
+  const db = new Database<Tables>({ dialect, plugins: [new CamelCasePlugin()] });
+  const exec = (on: Kysely<Tables>) => (text: string) => on.executeQuery(CompiledQuery.raw(text)).then(() => {});
   return {
-    name: "Kysely",
+    name: Database === Kysely ? "Kysely" : "Kysely 0.28.10",
     db,
     exec: exec(db),
     transaction: (body) => db.transaction().execute(async (tx) => await body(tx, exec(tx))),
@@ -59,7 +66,7 @@ function withKnex(functions: Functions, config: Knex.Config): Orm {
 export function postgresqlOrms(connectionString: string): Orm[] {
   const db = drizzlePg(new pg.Pool({ connectionString, max }));
   const exec = (on: Pick<typeof db, "execute">) => (text: string) => on.execute(text).then(() => {});
-  const hiddenPool = new pg.Pool({ connectionString, max }).on("error", () => {}).on("connect", (client) => client.on("error", () => {}));
+  const hiddenPool = () => new pg.Pool({ connectionString, max }).on("error", () => {}).on("connect", (client) => client.on("error", () => {}));
   return [
     {
       name: "Drizzle",
@@ -69,10 +76,48 @@ export function postgresqlOrms(connectionString: string): Orm[] {
       once: (e, run, options) => postgresql.once(db, e, (tx) => run(exec(tx)), options),
       close: () => db.$client.end(),
     },
-    withKysely(postgresql, new PostgresDialect({ pool: hiddenPool })),
+    withKysely(postgresql, new PostgresDialect({ pool: hiddenPool() })),
+    withKysely(postgresql, new kysely10.PostgresDialect({ pool: hiddenPool() }) as unknown as Dialect, OldKysely),
+    withPostgresJs(postgres(connectionString, { max, onnotice() {} })),
+    withPostgresJs3(postgres3(connectionString, { max, onnotice() {} })),
+    withDrizzleOnPostgresJs(postgres(connectionString, { max, onnotice() {} })),
     withKnex(postgresql, { client: "pg", connection: connectionString }),
     withAdapter(knex({ client: "pg", connection: connectionString, log: { warn() {} } })),
   ];
+}
+
+function withPostgresJs(db: postgres.Sql): Orm {
+  const exec = (on: Pick<postgres.Sql, "unsafe">) => (text: string) => on.unsafe(text).then(() => {});
+  return {
+    name: "Postgres.js",
+    db,
+    exec: exec(db),
+    transaction: (body) => db.begin(async (tx) => await body(tx, exec(tx))),
+    once: (e, run, options) => postgresql.once(db, e, (tx) => run(exec(tx satisfies postgres.TransactionSql)), options),
+    close: () => db.end({ timeout: 0 }),
+  };
+}
+
+function withPostgresJs3(db: postgres3.Sql): Orm {
+  const exec = (on: postgres3.TransactionSql) => (text: string) => on.unsafe(text).then(() => {});
+  return {
+    ...withPostgresJs(db as unknown as postgres.Sql),
+    name: "Postgres.js 3",
+    once: (e, run, options) => postgresql.once(db, e, (tx) => run(exec(tx)), options),
+  };
+}
+
+function withDrizzleOnPostgresJs(client: postgres.Sql): Orm {
+  const db = drizzlePostgresJs(client);
+  const exec = (on: Pick<typeof db, "execute">) => (text: string) => on.execute(text).then(() => {});
+  return {
+    name: "Drizzle on Postgres.js",
+    db,
+    exec: exec(db),
+    transaction: (body) => db.transaction(async (tx) => await body(tx, exec(tx))),
+    once: (e, run, options) => postgresql.once(db, e, (tx) => run(exec(tx)), options),
+    close: () => client.end({ timeout: 0 }),
+  };
 }
 
 function adapt(db: Knex): SqlAdapter<Knex.Transaction> {
@@ -112,6 +157,7 @@ export function mysqlOrms(uri: string): Orm[] {
       close: () => pool.promise().end(),
     },
     withKysely(mysql, new MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) })),
+    withKysely(mysql, new kysely10.MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) as never }) as unknown as Dialect, OldKysely),
     withKnex(mysql, { client: "mysql2", connection: uri }),
   ];
 }
@@ -140,6 +186,7 @@ export function sqliteOrms(filename: string): Orm[] {
       close: () => file.close(),
     },
     withKysely(sqlite, new SqliteDialect({ database: open() })),
+    withKysely(sqlite, new kysely10.SqliteDialect({ database: open() }) as unknown as Dialect, OldKysely),
     withKnex(sqlite, { client: Client, connection: { filename }, useNullAsDefault: true, pool: { min: 1, max: 1 } }),
   ];
 }

@@ -1,7 +1,9 @@
 // The outbox and once, on real databases and with the real relay.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { randomUUID } from "node:crypto";
 import { test, type TestContext } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { promisify } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { after, Code, Execution, Kind, NonRetryable, route } from "@carillon-scheduler/client";
@@ -12,6 +14,7 @@ import { build } from "esbuild";
 import type { Knex } from "knex";
 import type { RowDataPacket } from "mysql2/promise";
 import pg from "pg";
+import postgres from "postgres";
 import { startMySQL, startPostgreSQL, startSqlite } from "./databases.js";
 import { runExample } from "./examples.js";
 import { mysqlOrms, postgresqlOrms, sqliteOrms, type Exec, type Functions, type Orm } from "./orms.js";
@@ -198,7 +201,8 @@ async function testServer(t: TestContext, db: Database, countWaiting: string, ki
     }
   });
 
-  await t.test("a lost connection is a retryable failure", async () => {
+  const skip = t.name === "Postgres.js 3" && "the driver throws an uncaught exception when it writes to the closed connection";
+  await t.test("a lost connection is a retryable failure", { skip }, async () => {
     const lose = (exec: Exec) => Promise.allSettled([exec(killConnection)]).then(() => "lost");
     await assert.rejects(db.once(delivery("lost"), effect("lost"), lose), (error) => !(error instanceof NonRetryable));
     assert.deepEqual([await db.once(delivery("lost"), effect("lost"), () => "retried"), await effects(db, "lost")], ["retried", 1]);
@@ -230,11 +234,48 @@ async function testOrms(t: TestContext, plain: Database, functions: Functions, o
   }
 }
 
+/** Enqueues at many points around a rollback: before it is sent, while it is in flight, and afterwards. */
+async function testRollbackRace(db: Database, api: typeof postgresql, transaction: (body: (tx: object) => Promise<unknown>) => Promise<unknown>) {
+  const queue = `rolled-back-${randomUUID()}`;
+  async function wait(turns: number, turn: () => unknown) {
+    for (let i = 0; i < turns; i++) {
+      await turn();
+    }
+  }
+  for (const turn of [() => {}, setImmediate]) {
+    for (let lead = -20; lead <= 20; lead++) {
+      let enqueueing: Promise<void> | undefined;
+      const ended = transaction((tx) => {
+        enqueueing = wait(-lead, turn).then(() => api.enqueue(tx as SqlAdapter, { queue }));
+        return Promise.all([enqueueing, wait(lead, turn).then(() => assert.fail("declined"))]);
+      });
+      await assert.rejects(ended, /declined/);
+      await Promise.allSettled([enqueueing]);
+    }
+  }
+  // The relay deletes a row only after it has created the job.
+  assert.equal(await db.number(`SELECT COUNT(*) FROM carillon_outbox WHERE job LIKE '%${queue}%'`), 0);
+  assert.deepEqual((await client.jobs.listJobs({ queue })).jobs, []);
+}
+
 async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm: Orm): Promise<void> {
   await t.test("enqueueing outside a transaction, or after its end, is refused", async () => {
     await assert.rejects(later(() => api.enqueue(orm.db as SqlAdapter, {})), /pass its transaction/);
     const [ended] = (await orm.transaction((tx) => [tx])) as [SqlAdapter];
     await assert.rejects(later(() => api.enqueue(ended, {})), /transaction/i);
+  });
+
+  await t.test("no job commits when another branch rolls its transaction back", { skip: orm.name.startsWith("synchronous") }, async () => {
+    await testRollbackRace(db, api, async (body) => await orm.transaction(body));
+    const [ended] = (await orm.transaction((tx) => [tx])) as [SqlAdapter];
+    await assert.rejects(api.once(ended, delivery("ended"), () => assert.fail("the function has run")), /transaction/i);
+  });
+
+  await t.test("concurrent calls enqueue in one transaction", async () => {
+    const queue = `concurrent-${randomUUID()}`;
+    const enqueue = (tx: object) => api.enqueue(tx as SqlAdapter, { queue });
+    await orm.transaction((tx) => (orm.name.startsWith("synchronous") ? [tx, tx, tx].map(enqueue) : Promise.all([tx, tx, tx].map(enqueue))));
+    await eventually(async () => (await client.jobs.listJobs({ queue })).jobs.length === 3, () => "the jobs are relayed");
   });
 
   await t.test("once is strict by default, and leaves its connection in autocommit mode", async () => {
@@ -378,6 +419,25 @@ test("PostgreSQL", async (t) => {
     await assert.rejects(postgresql.enqueue(idle, {}), /idle connection/).finally(() => idle.release());
   });
 
+  await t.test("no job commits when another branch rolls a client's transaction back", () =>
+    testRollbackRace(db, postgresql, async (body) => {
+      const tx = await pool.connect();
+      await tx.query("BEGIN");
+      await body(tx).finally(() => tx.query("ROLLBACK")).finally(() => tx.release());
+    }));
+
+  await t.test("a reserved connection of Postgres.js enqueues only in a transaction, and cannot serve once", async (t) => {
+    const sql = postgres(url);
+    t.after(() => sql.end({ timeout: 0 }));
+    const reserved = await sql.reserve();
+    await assert.rejects(postgresql.enqueue(reserved, { queue: "reserved" }), /idle connection/);
+    await assert.rejects(postgresql.once(reserved, delivery("reserved connection"), () => {}), /not a reserved connection/);
+    await reserved`BEGIN`;
+    await postgresql.enqueue(reserved, { queue: "reserved" });
+    await reserved`COMMIT`;
+    await eventually(async () => (await client.jobs.listJobs({ queue: "reserved" })).jobs.length === 1, () => "the job is relayed");
+  });
+
   await t.test("the guide's example", async () => {
     await pool.query("CREATE TABLE orders (id SERIAL PRIMARY KEY, item TEXT); CREATE TABLE stock AS SELECT 'bell' AS item, 10 AS count");
     const shop = runExample("orders", { CARILLON_ADDR: server.address, DATABASE_URL: url });
@@ -422,6 +482,13 @@ test("MySQL", async (t) => {
     await assert.rejects(mysql.enqueue(idle, {}), /idle connection/).finally(() => idle.release());
   });
 
+  await t.test("no job commits when another branch rolls a connection's transaction back", () =>
+    testRollbackRace(db, mysql as unknown as typeof postgresql, async (body) => {
+      const tx = await pool.getConnection();
+      await tx.beginTransaction();
+      await body(tx).finally(() => tx.rollback()).finally(() => tx.release());
+    }));
+
   await t.test("once refuses a single connection, and a pool that takes callbacks", async () => {
     const single = await pool.getConnection();
     await assert.rejects(mysql.once(single as never, delivery("single"), () => {}), /want a pool/).finally(() => single.release());
@@ -455,16 +522,57 @@ test("SQLite", async (t) => {
     assert.equal(await effects(db, "async"), 0);
   });
 
+  await t.test("enqueue agrees with the server at each limit", async () => {
+    const text = (n: number) => "x".repeat(n);
+    const pairs = (n: number) => Object.fromEntries(Array.from({ length: n }, (_, i) => [`k${i}`, "v"]));
+    const limits: [number, (n: number) => Job][] = [
+      [256 << 10, (n) => ({ payload: new Uint8Array(n) })],
+      [128, (n) => ({ uniqueKey: text(n) })],
+      [128, (n) => ({ debounceKey: text(n) })],
+      [128, (n) => ({ fairnessKey: text(n) })],
+      [64, (n) => ({ labels: pairs(n) })],
+      [63, (n) => ({ labels: { [text(n)]: "v" } })],
+      [256, (n) => ({ labels: { k: text(n) } })],
+      [64, (n) => ({ headers: pairs(n) })],
+      [128, (n) => ({ headers: { [text(n)]: "v" } })],
+      [4096, (n) => ({ headers: { k: text(n) } })],
+      [4095, (n) => ({ headers: { a: text(n), b: text(4095), c: text(4095), d: text(4095) } })],
+      [9, (priority) => ({ priority })],
+      [1000, (maxAttempts) => ({ retry: { maxAttempts } })],
+      [100, (n) => ({ steps: Object.keys(pairs(n)).map((name) => ({ name })) })],
+    ];
+    for (const [limit, make] of limits) {
+      await client.jobs.createJob({ job: { ...make(limit), queue: "limits" } });
+      await db.enqueue(make(limit), "ROLLBACK", { maxPayloadBytes: 256 << 10 });
+      await assert.rejects(client.jobs.createJob({ job: make(limit + 1) }), { code: Code.InvalidArgument });
+      assert.throws(() => sqlite.enqueue(file, make(limit + 1), { maxPayloadBytes: 256 << 10 }), RangeError);
+    }
+  });
+
+  await t.test("a payload above the default limit warns unless the limit is known", async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    await db.enqueue({ payload: new Uint8Array(256 << 10) }, "ROLLBACK");
+    await db.enqueue({ payload: new Uint8Array(1 << 20) }, "ROLLBACK", { maxPayloadBytes: 1 << 20 });
+    assert.equal(warn.mock.callCount(), 0);
+    await db.enqueue({ payload: new Uint8Array((256 << 10) + 1) }, "ROLLBACK");
+    assert.match(String(warn.mock.calls[0]?.arguments[0]), /maxPayloadBytes/);
+  });
+
   await t.test("a malformed job or key is refused before it is inserted", () => {
     const cases: [Job, OutboxOptions, RegExp][] = [
       [{ queue: "two words" }, {}, /queue: want/],
       [{}, {}, /idle connection/],
       [{ id: "x".repeat(129) }, {}, /id: want/],
       [{ payloadJson: '1,"queue":"other"' }, {}, /payloadJson: /],
-      [{ payloadText: "x".repeat((4 << 20) - '{"payloadText":""}'.length + 1) }, {}, /at most 4194304 bytes of JSON, is 4194305/],
+      [{ payloadRef: "x".repeat((4 << 20) - '{"payloadRef":""}'.length + 1) }, {}, /at most 4194304 bytes of JSON, is 4194305/],
       [{}, { idempotencyKey: "k".repeat(129) }, /idempotencyKey: want/],
       [{}, { sequenceKey: "k".repeat(256) }, /sequenceKey: want/],
       [{}, { sequenceKey: "" }, /sequenceKey: want/],
+      [{ payloadText: "x".repeat((1 << 20) + 1) }, {}, /payload: want at most 1048576 bytes, is 1048577/],
+      [{ steps: [{ payloadJson: '"é"' }] }, { maxPayloadBytes: 3 }, /steps\[0].payload: want at most 3 bytes, is 4/],
+      [{ payloadText: "x", steps: [{ payload: new Uint8Array(1 << 20) }] }, { maxPayloadBytes: 1 << 20 }, /with those of the steps/],
+      [{}, { maxPayloadBytes: 0 }, /maxPayloadBytes: want/],
+      [{}, { maxPayloadBytes: (1 << 20) + 1 }, /maxPayloadBytes: want/],
     ];
     cases.forEach(([job, options, message]) => assert.throws(() => sqlite.enqueue(file, job, options), message));
   });

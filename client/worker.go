@@ -429,9 +429,9 @@ func (r *run) claim(ctx context.Context, req *carillonv1.ClaimRequest, wait time
 }
 
 // logClaimFailure logs the first failed claim of an outage and suppresses the rest. It
-// runs on the claim loop's goroutine.
+// runs on the claim loop's goroutine. Without a delay, another address has yet to be tried.
 func (r *run) logClaimFailure(failed *Error, address string, delay time.Duration) {
-	if r.claimFailing {
+	if r.claimFailing || delay == 0 {
 		return
 	}
 	r.claimFailing = true

@@ -25,7 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// A worker that finds no server says so at once and where it tries next, then keeps quiet until one answers.
+// A worker that finds no server at any address says so at once and where it tries next, then keeps quiet until one answers.
 func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fake.NewServer()
@@ -45,7 +45,7 @@ func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 			return log.String()
 		}
 		first := said()
-		for _, part := range []string{"level=WARN", "claim failed, retrying until the server responds", "away", "next=http://10.0.0.2:2", "delay=0s"} {
+		for _, part := range []string{"level=WARN", "claim failed, retrying until the server responds", "away", "next=http://10.0.0.1:1"} {
 			if !strings.Contains(first, part) {
 				t.Errorf("after a millisecond the log has no %q: %s", part, first)
 			}

@@ -8,7 +8,7 @@ import threading
 import time
 
 import pytest
-from support import HANG, Reply, eventually, execution_of, jobs_in, logs_of, outcomes_of
+from support import HANG, Reply, eventually, execution_of, free_port, jobs_in, logs_of, outcomes_of
 
 import carillon
 
@@ -39,6 +39,14 @@ def test_sync_and_async_tasks_share_the_slots(app, work):
     work(app, concurrency=4)
     assert [job.result(HANG) for job in jobs] == [sign * n for n in range(1, 7) for sign in (1, -1)]
     assert max(most) == 4
+
+
+def test_a_worker_does_not_warn_if_its_second_address_works(make_app, server, work, caplog):
+    app = make_app([f"127.0.0.1:{free_port()}", server.address])
+    app.task(name="a")(lambda: 1)
+    work(app)
+    assert make_app().job("a").enqueue().result(HANG) == 1
+    assert "claim failed" not in caplog.text
 
 
 def test_bad_payloads_are_dead_letters_and_the_worker_continues(app, work, queue):

@@ -92,9 +92,9 @@ export class Claims {
         }
         if (answer === undefined) {
           this.#exchanger.follow(false);
-          const context = this.#claimContext().set(retryingKey, (failed) => {
+          const context = this.#claimContext().set(retryingKey, (failed, isFailover) => {
             repeated = true;
-            this.#sayUnanswered(failed);
+            this.#sayUnanswered(failed, isFailover);
           });
           answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, context);
         }
@@ -145,8 +145,8 @@ export class Claims {
   }
 
   /** Tells at once that a claim failed, but not again until one was answered. */
-  readonly #sayUnanswered = (error: unknown): void => {
-    if (!this.#unanswered) {
+  readonly #sayUnanswered = (error: unknown, isFailover = false): void => {
+    if (!this.#unanswered && !isFailover) {
       this.#unanswered = true;
       this.#worker.config.logger.warn("claim failed, trying until one is answered", { error });
     }

@@ -54,7 +54,9 @@ const longTriesMs: Record<string, number> = {
   WaitJob: 40_000,
 };
 /** A call's context may have a function that is told what failed before each retry. If it throws, so does the call. */
-export const retryingKey = createContextKey<(failed: CarillonError) => void>(() => {});
+export const retryingKey = createContextKey<Retrying>(() => {});
+/** `isFailover` means that another address has yet to be tried. */
+type Retrying = (failed: CarillonError, isFailover: boolean) => void;
 
 /** A retry of a call whose tries may be longer than this could discard many minutes of the server's work. */
 const lengthyMs = 120_000;
@@ -112,9 +114,9 @@ export class RetryingTransport implements Transport {
     this.#calls.add(call);
     // The server's "not applied" is about one try, whereas notApplied is about all of them.
     let ambiguous = false;
-    const retrying = (failed: CarillonError) => {
+    const retrying: Retrying = (failed, isFailover) => {
       ambiguous ||= !failed.notApplied;
-      contextValues?.get(retryingKey)(failed);
+      contextValues?.get(retryingKey)(failed, isFailover);
     };
     try {
       const whole = identify(method, withJobIdentities(withJobTraces(create(method.input, input)), newKey) as MessageInitShape<I>);
@@ -143,7 +145,7 @@ export class RetryingTransport implements Transport {
     signal: AbortSignal,
     deadline: number,
     header: HeadersInit | undefined,
-    call: Call<I> & { retrying: (failed: CarillonError) => void },
+    call: Call<I> & { retrying: Retrying },
     contextValues?: ContextValues,
   ): Promise<UnaryResponse<I, O>> {
     const { transports } = this.#nodes;
@@ -210,7 +212,7 @@ export class RetryingTransport implements Transport {
         } else if ("claim" in call.message && call.message.claim) {
           call.message = { ...call.message, claim: { ...call.message.claim, firstTry: false } };
         }
-        call.retrying(failed);
+        call.retrying(failed, failover);
         if (!(await sleep(delay, signal))) {
           throw failed;
         }

@@ -1,10 +1,10 @@
 // What a worker reports about handlers that fail, hang or do not fit their jobs.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { durationFromMs, isolate, resultOf, ResultUnavailable, Worker, type Handler } from "@carillon-scheduler/client/node";
+import { connect, durationFromMs, isolate, resultOf, ResultUnavailable, Worker, type Handler } from "@carillon-scheduler/client/node";
 import { Outcome } from "@carillon-scheduler/client/v1";
 import { Queue } from "./queue.js";
-import { eventually, startVirtualServer } from "./server.js";
+import { eventually, freePort, quiet, startVirtualServer } from "./server.js";
 import unruly from "./unruly.js";
 
 const server = await startVirtualServer();
@@ -124,4 +124,17 @@ test("the options have limits", () => {
     [least, most].forEach(make);
     [least - 1, most + 1].forEach((value) => assert.throws(() => make(value), new RegExp(`RangeError: ${option}: `)));
   }
+});
+
+test("a worker does not warn if its second address works", async (t) => {
+  const client = connect(`127.0.0.1:${await freePort()},${server.address}`);
+  t.after(() => client.close());
+  const warnings: string[] = [];
+  const stop = new AbortController();
+  const logger = { ...quiet, warn: (message: string) => void warnings.push(message) };
+  await server.client.jobs.createJob({ job: { queue: "second-address" } });
+  const working = new Worker(client, { queues: ["second-address"], logger }, () => stop.abort()).run(stop.signal);
+  await eventually(async () => (await server.advance(1000), stop.signal.aborted), () => "the job has run");
+  await working;
+  assert.deepEqual(warnings, []);
 });

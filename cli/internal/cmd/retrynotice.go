@@ -22,21 +22,24 @@ type retryNotice struct {
 // Enabled accepts all levels, because the client logs little.
 func (p *retryNotice) Enabled(context.Context, slog.Level) bool { return true }
 
-// Handle prints the first retry and ignores all other records.
+// Handle prints the first retry that has to wait, and ignores all other records. Moving on to the next address is not a problem.
 func (p *retryNotice) Handle(_ context.Context, r slog.Record) (err error) {
 	if r.Message != "retrying call" {
 		return nil
 	}
-	p.once.Do(func() {
-		why := ""
-		r.Attrs(func(a slog.Attr) bool {
-			if a.Key == "error" {
-				why = ": " + a.Value.String()
-			}
-			return true
-		})
-		err = output.Linef(p.w, "Retrying for up to %s%s", cell.Rounded(p.timeout), why)
+	why, waits := "", false
+	r.Attrs(func(a slog.Attr) bool {
+		switch a.Key {
+		case "error":
+			why = ": " + a.Value.String()
+		case "delay":
+			waits = a.Value.Duration() > 0
+		}
+		return true
 	})
+	if waits {
+		p.once.Do(func() { err = output.Linef(p.w, "Retrying for up to %s%s", cell.Rounded(p.timeout), why) })
+	}
 	return err
 }
 

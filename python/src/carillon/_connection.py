@@ -77,12 +77,12 @@ class Connection:
         idempotent: bool = True,
         timeout: float | None = None,
         revision: tuple[int, str] = (1, ""),
-        on_retry: Callable[[CarillonError], None] | None = None,
+        on_retry: Callable[[CarillonError, bool], None] | None = None,
     ) -> Message:
         """Calls a method, such as "JobService/GetJob", until it succeeds, may not be repeated or times out. Raises CarillonError.
 
         revision is the API revision that the request needs, and the option that needs it. on_retry may change the request, or end the
-        call by raising an exception.
+        call by raising an exception. Its second argument says whether another address has yet to be tried.
         """
         wait = parse_duration(request.get("wait", "0s"))
         deadline = time.monotonic() + (wait + self.timeout if timeout is None else timeout)
@@ -117,7 +117,7 @@ class Connection:
             if wait:  # Only an outage may use up the time limit, not a second wait. The caller polls again.
                 request["wait"], wait = "0s", 0
             if on_retry:
-                on_retry(failure)
+                on_retry(failure, moves_on)
             await asyncio.sleep(delay)
 
     async def _try(self, node: Node, method: str, request: Message, timeout: float, may_abandon: bool) -> Message:

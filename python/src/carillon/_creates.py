@@ -50,7 +50,7 @@ async def _create_batch(connection: Connection, requests: list[Message], failed:
     deadline = time.monotonic() + connection.timeout
     ambiguous = False
 
-    def record(error: CarillonError) -> None:
+    def record(error: CarillonError, moves_on: bool = False) -> None:
         nonlocal ambiguous
         ambiguous = ambiguous or not error.not_applied
 

@@ -77,7 +77,7 @@ class Claims:
         if not (batch := self._reporter.take()):
             return None
 
-        def give_up(error: CarillonError) -> None:
+        def give_up(error: CarillonError, moves_on: bool) -> None:
             raise error
 
         response: Message = {}
@@ -95,12 +95,12 @@ class Claims:
         return response.get("claim")
 
     async def _poll(self, request: Message, wait: str) -> Message:
-        def failed(error: CarillonError) -> None:
+        def failed(error: CarillonError, moves_on: bool = False) -> None:
             request["firstTry"] = False
             self.denial = error.code if error.code in _DENIALS else ""
             if self.denial:  # A long poll would hide that a new token has been accepted.
                 request["wait"] = "0s"
-            if time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
+            if not moves_on and time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
                 self._failure_logged = time.monotonic()
                 log.warning("claim failed, retrying until it is accepted: %s", error)
 

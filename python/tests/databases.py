@@ -42,7 +42,7 @@ class Database:
     def django_settings(self) -> dict[str, Any]:
         url = urlsplit(self.url)
         if url.scheme == "sqlite":
-            return {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path, "OPTIONS": {"timeout": 60}}
+            return {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path, "OPTIONS": {"timeout": 60, "transaction_mode": "IMMEDIATE"}}
         engine = "django.db.backends." + url.scheme.replace("postgres", "postgresql")
         return {"ENGINE": engine, "NAME": url.path[1:], "USER": url.username, "HOST": url.hostname, "PORT": url.port}
 

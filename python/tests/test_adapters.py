@@ -14,6 +14,7 @@ import databases
 import libraries as lib
 import psycopg
 import pytest
+import sqlalchemy
 from support import HANG, SOURCE, run
 
 import carillon
@@ -345,3 +346,38 @@ async def test_an_async_function_needs_once_async(db):
 def test_no_library_is_imported_unless_it_is_used():
     modules = run(sys.executable, "-B", "-c", "import carillon, sys; print(*sys.modules)", cwd=SOURCE).split()
     assert not {"django", "sqlalchemy", "psycopg", "psycopg2", "asyncpg", "pymysql"} & set(modules)
+
+
+def bound_session(db, binds):
+    """Replaces the library's session by one that has no default bind."""
+    db.target = type(db.target)(binds=binds)
+
+
+@scenario(lib.Session, lib.AsyncSession)
+async def test_a_session_whose_binds_name_one_database_needs_no_default(db):
+    bound_session(db, {lib.MappedEffect: db.target.bind})
+    async with db.block():
+        await db.enqueue(JOB)
+    for _ in range(2):
+        await db.once(db.effect("a"))
+        redeliver()
+    assert outbox_size(db) == 1 and effects(db) == ["a"]
+
+
+@scenario(lib.Session)
+async def test_a_session_with_several_databases_uses_the_one_that_it_changes_or_names(db, cleanup):
+    cleanup.callback((other := sqlalchemy.create_engine("sqlite://")).dispose)
+    engine, metadata = db.target.bind, sqlalchemy.MetaData()
+    binds = {sqlalchemy.Table("audit", metadata): other, lib.MappedEffect: engine}
+    bound_session(db, binds)
+    for call in (db.enqueue(JOB), db.once(db.effect("refused"))):
+        with pytest.raises(TypeError, match=r"add Table\('carillon_outbox'"):
+            await call
+    async with db.block():
+        await db.add(db.target, "a")
+        await db.enqueue(JOB)
+        db.target.flush()
+        await db.enqueue(JOB)
+    bound_session(db, {**binds, sqlalchemy.Table("carillon_outbox", metadata): engine})
+    await db.once(db.effect("b"))
+    assert outbox_size(db) == 2 and effects(db) == ["a", "b"]

@@ -2,8 +2,9 @@
 
 import asyncio
 import io
+import socket
 import sys
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
-from django.db import connections, transaction
+from django.db import OperationalError, connections, transaction
 from django.tasks import default_task_backend
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
@@ -238,6 +239,65 @@ def test_a_missing_relay_and_parked_rows_are_reported(project):
     assert not project.database.query("SELECT id FROM carillon_outbox")
 
 
+def test_a_task_that_is_too_large_is_refused_before_the_commit(project, server):
+    with transaction.atomic():
+        with pytest.raises(ValueError, match="no server accepts"):
+            project.enqueue(tasks.echo, "x" * 1_500_000)
+        settings = backend(addresses=server.address, max_payload_bytes=1000)
+        with override_settings(TASKS=settings), pytest.raises(ValueError, match="max_payload_bytes is 1000"):
+            project.enqueue(tasks.echo, "x" * 1000)
+    assert not project.database.query("SELECT id FROM carillon_outbox")
+
+
+def test_the_default_transaction_mode_of_sqlite_is_reported(project):
+    assert checks.run_checks() == []
+    del connections["default"].settings_dict["OPTIONS"]["transaction_mode"]
+    connections["default"].close()
+    [warning] = checks.run_checks()
+    assert warning.id == "carillon.W002" and "['transaction_mode'] to 'IMMEDIATE'" in warning.hint
+    with closing(project.database.connect()) as relay, transaction.atomic():
+        connections["default"].cursor().execute("SELECT name FROM effects")
+        relay.execute("BEGIN IMMEDIATE")
+        with pytest.raises(OperationalError, match="transaction_mode"):
+            project.enqueue(tasks.echo, 1)
+
+
+def test_each_run_of_a_schedule_and_each_step_has_its_own_result(project, app, cleanup):
+    project.work()
+    carillon.django.job(tasks.record_id, ["run"], queue=project.queue).schedule(project.queue, every=1, max_runs=2)
+    steps = [app.step(name, payload={"name": name}, headers={"handler": tasks.record_id.module_path}) for name in "ab"]
+    app.workflow(*steps).enqueue()
+    single = carillon.django.job(tasks.record_id, ["single"], queue=project.queue, id=f"{project.queue}-single").enqueue()
+    assert single.result(HANG) == single.id
+    eventually(lambda: len(project.database.query("SELECT DISTINCT name FROM effects")) == 5)
+    results = [finished(tasks.record_id.get_result(id)) for (id,) in project.database.query("SELECT name FROM effects")]
+    assert all(result.return_value == result.id for result in results)
+    assert sorted((result.args or [result.kwargs["name"]])[0] for result in results) == ["a", "b", "run", "run", "single"]
+    for id in (project.queue, f"{project.queue}~1~s~1", "a~b~c~d"):
+        with pytest.raises(TaskResultDoesNotExist):
+            tasks.record_id.get_result(id)
+
+
+def test_an_error_has_the_class_that_was_raised(project):
+    project.work()
+    for kind in (socket.gaierror, SyntaxError, tasks.Refused, tasks.Declined.lowercase):
+        path = f"{kind.__module__}.{kind.__qualname__}"
+        [error] = project.run(tasks.throw, path).errors
+        assert (error.exception_class_path, error.exception_class) == (path, kind)
+    [error] = project.run(tasks.throw, "wave.Error").errors
+    assert (error.exception_class.__module__, error.exception_class.__name__) == ("wave", "Error") and "wave" not in sys.modules
+
+
+@pytest.mark.parametrize(("task", "error"), [(tasks.block, "TimeoutError"), (tasks.crash, "SystemExit")])
+def test_task_finished_is_sent_when_the_process_of_a_task_is_killed(project, task, error):
+    worker = project.work("--processes=1", "--kill-after=0")
+    result = project.run(task)
+    worker.terminate()
+    assert worker.wait(HANG) == 0
+    assert [project.log().count(f"OSError: signal {result.id} {status}") for status in ("RUNNING", "FAILED")] == [1, 1]
+    assert f"FAILED builtins.{error}" in project.log()
+
+
 def test_a_relay_without_tables_names_migrate(project):
     project.database.query("DROP TABLE carillon_outbox")
     project.start("django", "carillon_relay")
@@ -327,6 +387,7 @@ def test_mistakes_are_refused(project):
     [
         ({"tokn": "t"}, "unknown option 'tokn'"),
         ({"defaults": {"retry": 3}}, "carillon.Retry"),
+        ({"max_payload_bytes": 0}, "max_payload_bytes must be"),
         ({"databases": ["missing"]}, "aliases from DATABASES"),
         ({"app": "django_app.tasks.echo"}, "path of a carillon.App"),
         ({"app": "django_app.tasks.app", "timeout": 1}, "cannot be combined"),

@@ -268,3 +268,52 @@ def test_a_result_that_would_be_read_as_another_type_commits_nothing(database, c
     with pytest.raises(carillon.NonRetryable, match="Refund"):
         carillon.once(connection, refund)
     assert effects(database) == []
+
+
+def pairs(count):
+    return {f"k{index}": "v" for index in range(count)}
+
+
+@pytest.mark.parametrize(
+    ("limit", "make"),
+    [
+        (256 << 10, lambda app, n: app.job("a", "x" * (n - 2))),
+        (128, lambda app, n: app.job("a", unique_key="x" * (n - 2))),
+        (128, lambda app, n: app.job("a", debounce_key="x" * (n - 2))),
+        (128, lambda app, n: app.job("a", fairness_key="x" * n)),
+        (64, lambda app, n: app.job("a", labels=pairs(n))),
+        (63, lambda app, n: app.job("a", labels={"x" * n: "v"})),
+        (256, lambda app, n: app.job("a", labels={"k": "x" * n})),
+        (64, lambda app, n: app.job("a", headers=pairs(n - 1))),
+        (128, lambda app, n: app.job("a", headers={"x" * n: "v"})),
+        (4096, lambda app, n: app.job("a", headers={"k": "x" * n})),
+        (4087, lambda app, n: app.job("a", headers={**dict.fromkeys("abc", "x" * 4095), "d": "x" * n})),
+        (9, lambda app, n: app.job("a", priority=n)),
+        (1000, lambda app, n: app.job("a", retry=carillon.Retry(max_attempts=n))),
+        (100, lambda app, n: app.workflow(*map(app.step, pairs(n)))),
+    ],
+)
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_enqueue_agrees_with_the_server_at_each_limit(connection, app, limit, make):
+    outbox.enqueue(connection, make(app, limit), max_payload_bytes=256 << 10)
+    with pytest.raises(ValueError, match=r"limit is|max_payload_bytes is"):
+        outbox.enqueue(connection, make(app, limit + 1), max_payload_bytes=256 << 10)
+    with pytest.raises(carillon.CarillonError):
+        make(app, limit + 1).enqueue()
+    make(app, limit).enqueue()
+
+
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_without_a_limit_a_payload_warns_above_the_default_and_fails_above_the_largest(connection, app, queue, caplog):
+    outbox.enqueue(connection, app.job(queue, "x" * ((256 << 10) - 2)))
+    outbox.enqueue(connection, largest := app.job(queue, "x" * ((1 << 20) - 2)), max_payload_bytes=1 << 20)
+    assert not caplog.text
+    outbox.enqueue(connection, largest)
+    assert "set max_payload_bytes" in caplog.text
+    with pytest.raises(ValueError, match="1048577 bytes, but no server accepts"):
+        outbox.enqueue(connection, app.job(queue, "x" * ((1 << 20) - 1)))
+    with pytest.raises(ValueError, match="4 bytes, but max_payload_bytes is 3"):
+        outbox.enqueue(connection, app.workflow(app.step("a", payload="xx")), max_payload_bytes=3)
+    for limit in (0, (1 << 20) + 1, "1"):
+        with pytest.raises(ValueError, match="max_payload_bytes must be"):
+            outbox.enqueue(connection, largest, max_payload_bytes=limit)

@@ -5,11 +5,13 @@ import enum
 import json
 import sys
 import uuid
-from collections.abc import Sequence
+from collections import Counter, OrderedDict
+from collections.abc import Sequence, Set
 from dataclasses import dataclass, field, replace
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from pathlib import Path
+from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
 from unittest.mock import ANY
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -105,6 +107,15 @@ class Basket(pydantic.BaseModel):
     charge: Charge | None = pydantic.Field(None, validation_alias=pydantic.AliasChoices("fee", pydantic.AliasPath("fees", 0)))
 
 
+class Level(enum.Enum):
+    LOW = 1
+
+
+class Slot(NamedTuple):
+    id: UUID
+    day: date | None = None
+
+
 class Open(pydantic.BaseModel, extra="allow"):
     pass
 
@@ -130,6 +141,17 @@ def deliver(task, *args):
         (Box[list[Decimal]], Box([Decimal("0.10")])),
         (frozenset[tuple[int, date]], frozenset({(1, DAY)})),
         (dict[int, Color], {1: Color.RED}),
+        (dict[UUID, int], {ID: 1}),
+        (list[dict[date, dict[Decimal, Color]]], [{DAY: {Decimal("0.10"): Color.RED}}]),
+        (Box[dict[datetime, int]], Box({datetime(2026, 1, 1): 1})),
+        (dict[Level, timedelta] | None, {Level.LOW: timedelta(1)}),
+        (dict[timedelta | None, bool], {timedelta(1): True, None: False}),
+        (OrderedDict[UUID, date], OrderedDict({ID: DAY})),
+        (Counter[UUID], Counter({ID: 2})),
+        (Set[UUID], {ID}),
+        (time, time(9, 30)),
+        (Path, Path("a/b")),
+        (list[Slot], [Slot(ID, DAY), Slot(ID)]),
         (Decimal, Decimal("NaN")),
         (list[timedelta], [timedelta.min, timedelta.max, timedelta(0), timedelta(seconds=100), -timedelta.resolution]),
         (list[Invoice] | None, [Invoice(dueOn=DAY)]),
@@ -184,6 +206,8 @@ def test_a_value_that_becomes_the_declared_type_keeps_its_bytes(hint, value, tex
         (Color | Alarm, Alarm.RED, "x is Alarm"),
         (datetime | date, DAY, "x is date"),
         (dict, {1: 1, "1": 2}, "keys must also differ"),
+        (dict, {ID: 1, str(ID): 2}, "keys must also differ"),
+        (dict, {(1, 2): 1}, "tuple is not supported as the key"),
         (float, 2**53 + 1, "x is int"),
         (Doubled, Doubled(1), "x.cents would arrive with another value"),
         (Invoice, Reminder(dueOn=DAY), "x is Reminder"),

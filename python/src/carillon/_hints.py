@@ -63,6 +63,15 @@ def _substitute(hint: Any, generic: Any) -> Any:
     return hint
 
 
+def is_named_tuple(hint: Any) -> bool:
+    return isinstance(hint, type) and issubclass(hint, tuple) and hasattr(hint, "_field_defaults")
+
+
+def item_hints(named_tuple: Any) -> tuple[Any, ...]:
+    hints = field_hints(named_tuple)
+    return tuple(hints.get(name, Any) for name in origin_of(named_tuple)._fields)
+
+
 def is_union(hint: Any) -> bool:
     return typing.get_origin(hint) in (typing.Union, types.UnionType)
 

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any, NamedTuple
 
-from ._hints import field_hints, is_model, is_union, origin_of, resolve
+from ._hints import field_hints, is_model, is_named_tuple, is_union, item_hints, origin_of, resolve
 from ._values import SCALARS, convert, encode, parse, union_members
 from ._wire import MAX_RESULT
 
@@ -153,7 +153,8 @@ def _compare_types(sent: Any, received: Any, hint: Any, path: str) -> _Differenc
     if dataclasses.is_dataclass(received) and isinstance(sent, type(received)):
         return _Difference(_Severity.SIMPLIFIED, path, sent, received)
     other_class = all(
-        isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or is_model(type(value)) for value in (sent, received)
+        isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or is_model(type(value)) or is_named_tuple(type(value))
+        for value in (sent, received)
     )
     rounded = isinstance(sent, int) and isinstance(received, float) and sent != received
     return _Difference(_Severity.CHANGED if other_class or rounded else _Severity.CONVERTED, path, sent, received)
@@ -209,7 +210,7 @@ def _compare_dicts(sent: dict[Any, Any], received: dict[Any, Any], hint: Any, pa
         yield _Difference(_Severity.CHANGED, path, sent, received, "its keys must also differ as JSON strings")
         return
     fields = field_hints(hint) if hasattr(origin_of(hint), "__required_keys__") else {}
-    key_hint, item_hint = (not fields and typing.get_args(hint)) or (Any, Any)
+    key_hint, item_hint, *_ = (*(() if fields else typing.get_args(hint)), Any, Any)
     for key, new_key in zip(sent, received, strict=True):
         difference = _compare(key, new_key, key_hint, f"a key of {path}")
         if difference and type(key) in typing.get_args(resolve(key_hint)):  # Every key is a string, even for int | str.
@@ -219,8 +220,9 @@ def _compare_dicts(sent: dict[Any, Any], received: dict[Any, Any], hint: Any, pa
 
 
 def _compare_items(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_Difference | None]:
-    hints = typing.get_args(hint) or (Any, ...)
-    by_position = origin_of(hint) is tuple and hints[-1] is not ...
+    is_named = is_named_tuple(origin_of(hint))
+    hints = item_hints(hint) if is_named else typing.get_args(hint) or (Any, ...)
+    by_position = is_named or (origin_of(hint) is tuple and hints[-1] is not ...)
     items = sorted(sent, key=repr) if isinstance(sent, set | frozenset) else sent
     if isinstance(received, set | frozenset):  # It has no order by which to pair the items.
         equals = {item: item for item in received} if isinstance(sent, set | frozenset) else {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections.abc
+import contextlib
 import dataclasses
 import enum
 import json
@@ -10,20 +11,28 @@ import re
 import reprlib
 import typing
 from collections.abc import Callable
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from pathlib import PurePath
 from typing import Any, NoReturn
 from uuid import UUID
 
-from ._hints import field_hints, is_model, is_union, resolve
+from ._hints import field_hints, is_model, is_named_tuple, is_union, item_hints, origin_of, resolve
 from ._wire import parse_timestamp
 
 SCALARS = (str, int, float, bool, type(None))
 _DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(\.\d+)?S)?)?")
 _UNKNOWN_TO_MODEL = {"extra_forbidden", "enum", "literal_error", "union_tag_invalid"}
-_FROM_TEXT: dict[Any, Callable[[str], Any]] = {datetime: parse_timestamp, date: date.fromisoformat, UUID: UUID, Decimal: Decimal}
+_FROM_TEXT: dict[Any, Callable[[str], Any]] = {
+    datetime: parse_timestamp,
+    date: date.fromisoformat,
+    time: time.fromisoformat,
+    UUID: UUID,
+    Decimal: Decimal,
+}
 _LISTS = (list, collections.abc.Sequence, collections.abc.MutableSequence, collections.abc.Iterable, collections.abc.Collection)
 _DICTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+_SETS = (collections.abc.Set, collections.abc.MutableSet)
 
 
 class UnknownArgument(TypeError):
@@ -33,19 +42,45 @@ class UnknownArgument(TypeError):
 def encode(value: object, name: str) -> bytes:
     """Returns a value as JSON, or raises TypeError. The name is for error messages."""
     try:
-        return json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+        with contextlib.suppress(TypeError):  # json passes no keys to _plain. Most values need no conversion of them, which is slower.
+            return _dump(value)
+        return _dump(_with_plain_keys(value))
     except (TypeError, ValueError, RecursionError) as error:
         raise TypeError(f"cannot write {name} as JSON: {error}") from None
 
 
+def _dump(value: object) -> bytes:
+    return json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def _with_plain_keys(value: object) -> object:
+    if isinstance(value, SCALARS):
+        return value
+    if isinstance(value, list | tuple):
+        return [_with_plain_keys(item) for item in value]
+    if not isinstance(value, dict):
+        return _with_plain_keys(_plain(value))
+    plain = {_plain_key(key): _with_plain_keys(item) for key, item in value.items()}
+    if len(plain) != len(value):
+        raise TypeError("a dictionary's keys must also differ as JSON strings")
+    return plain
+
+
+def _plain_key(key: object) -> str:
+    plain = _with_plain_keys(key)
+    if not isinstance(plain, SCALARS):
+        raise TypeError(f"{type(key).__name__} is not supported as the key of a dictionary")
+    return plain if isinstance(plain, str) else json.dumps(plain, allow_nan=False)
+
+
 def _plain(value: object) -> object:
-    if isinstance(value, date):
+    if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, timedelta):
         return _format_duration(value)
     if is_model(type(value)):
         return typing.cast(Any, value).model_dump(mode="json", by_alias=True, round_trip=True)
-    if isinstance(value, UUID | Decimal):
+    if isinstance(value, UUID | Decimal | PurePath):
         return str(value)
     if isinstance(value, enum.Enum):
         return value.value
@@ -147,6 +182,8 @@ def _convert_scalar(value: Any, hint: Any, path: str) -> Any:
             return float(value)
         if hint in _FROM_TEXT and isinstance(value, str):
             return _FROM_TEXT[hint](value)
+        if issubclass(hint, PurePath) and isinstance(value, str):
+            return hint(value)
         if hint is timedelta and isinstance(value, str):
             return _parse_duration(value)
         if hint is Decimal and type(value) in (int, float):
@@ -160,6 +197,10 @@ def _convert_scalar(value: Any, hint: Any, path: str) -> Any:
 
 def _convert_list(value: list[Any], hint: Any, path: str) -> Any:
     origin, parameters = typing.get_origin(hint) or hint, typing.get_args(hint) or (Any, ...)
+    if is_named_tuple(origin):
+        return _convert_named_tuple(value, hint, path)
+    if origin in _SETS:
+        origin = set
     if origin is tuple and parameters[-1] is not ...:
         if len(value) != len(parameters):
             raise _mismatch(value, hint, path)
@@ -170,11 +211,19 @@ def _convert_list(value: list[Any], hint: Any, path: str) -> Any:
     return items if origin in _LISTS else origin(items)
 
 
+def _convert_named_tuple(value: list[Any], hint: Any, path: str) -> Any:
+    origin, hints = origin_of(hint), item_hints(hint)
+    if not len(hints) - len(origin._field_defaults) <= len(value) <= len(hints):
+        raise _mismatch(value, hint, path, unknown=len(value) > len(hints))
+    return origin(*(convert(item, hints[index], f"{path}[{index}]") for index, item in enumerate(value)))
+
+
 def _convert_dict(value: dict[str, Any], hint: Any, path: str) -> Any:
     origin: Any = typing.get_origin(hint) or hint
-    if origin in _DICTS:
-        key_hint, item_hint = typing.get_args(hint) or (Any, Any)
-        return {_convert_key(key, key_hint, path): convert(item, item_hint, f"{path}[{key!r}]") for key, item in value.items()}
+    if origin in (*_DICTS, collections.OrderedDict, collections.Counter):
+        key_hint, item_hint, *_ = (*typing.get_args(hint), Any, Any)
+        items = {_convert_key(key, key_hint, path): convert(item, item_hint, f"{path}[{key!r}]") for key, item in value.items()}
+        return items if origin in _DICTS else origin(items)
     is_typed_dict = hasattr(origin, "__required_keys__")
     if not is_typed_dict and not dataclasses.is_dataclass(origin):
         raise _mismatch(value, hint, path)

@@ -140,6 +140,8 @@ class App:
         self.client = Client(addresses, **options)
         self.tasks: dict[str, Task[..., Any, Any]] = {}
         self._carillon_defaults = merge_options({}, defaults or {})
+        self._carillon_on_killed: Callable[[Message, Message, str], None] | None = None
+        """Is called in a thread of the worker with the API's Lease and Failed and the worker's name, if a task's process has died."""
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...

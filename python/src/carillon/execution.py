@@ -86,6 +86,7 @@ class Execution:
         # Private names begin with _carillon, so that middleware can store any name of its own here.
         self._carillon_checkpoint: str = lease.get("progress", "")
         self._carillon_send_checkpoint = send_checkpoint
+        self._carillon_shares_job_id = lease.get("kind") != "EXECUTION_KIND_SCHEDULE" or bool(lease.get("recurring"))
         self._carillon_list_items: Callable[[Message], Awaitable[Message]] | None = None
         self._carillon_uncounted_attempts: int = lease.get("uncountedAttempts", 0)
         self._carillon_journal = Journal(lease, self.cancelled)

@@ -15,6 +15,7 @@ from typing import Any, Protocol, TypeVar, cast
 from ._databases import for_async, for_blocking
 from ._databases.base import Adapter, AsyncAdapter
 from ._databases.bridge import run_inline
+from ._limits import check_job
 from ._once import Once, is_key, log, prune
 from ._tracing import with_trace
 from ._wire import Duration
@@ -34,18 +35,25 @@ class Connection(Protocol):
     def cursor(self) -> Any: ...
 
 
-def enqueue(connection: object, job: Job[Any], *, sequence_key: str | None = None, strict: bool | None = None) -> None:
+def enqueue(
+    connection: object, job: Job[Any], *, sequence_key: str | None = None, strict: bool | None = None, max_payload_bytes: int | None = None
+) -> None:
     """Adds a job to the connection's transaction. After the commit, `carillon outbox run` enqueues it.
 
     Rows with the same sequence_key are enqueued in order. It defaults to the job's own sequence key, which also makes them run in order.
     Outside a transaction, it raises RuntimeError if strict, and otherwise logs a warning and commits the job by itself.
     strict defaults to true, except with Django, psycopg 2 and unknown DB-API drivers.
+
+    Set max_payload_bytes to the server's --max-payload-bytes, so that a larger job raises ValueError instead of being parked after the
+    commit. Without it, a payload above 1 MiB, which no server accepts, is refused, and one above the default of 256 KiB logs a warning.
     """
-    run_inline(_insert(for_blocking(connection), _row(job, sequence_key), strict))
+    run_inline(_insert(for_blocking(connection, joins=True), _row(job, sequence_key, max_payload_bytes), strict))
 
 
-async def enqueue_async(connection: object, job: Job[Any], *, sequence_key: str | None = None, strict: bool | None = None) -> None:
-    await _insert(for_async(connection), _row(job, sequence_key), strict)
+async def enqueue_async(
+    connection: object, job: Job[Any], *, sequence_key: str | None = None, strict: bool | None = None, max_payload_bytes: int | None = None
+) -> None:
+    await _insert(for_async(connection, joins=True), _row(job, sequence_key, max_payload_bytes), strict)
 
 
 def once(connection: object, function: Callable[[Any], R], *, key: str | None = None, strict: bool | None = None) -> R:
@@ -103,16 +111,14 @@ async def _insert(adapter: AsyncAdapter, row: tuple[str | None, ...], strict: bo
     await adapter.execute("INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (%s, %s, %s)", row)
 
 
-def _row(job: Job[Any], sequence_key: str | None) -> tuple[str | None, ...]:
+def _row(job: Job[Any], sequence_key: str | None, max_payload_bytes: int | None) -> tuple[str | None, ...]:
     """Validates a job, and returns the values of its row."""
     if not isinstance(job, Job):
         raise TypeError(f"the outbox needs a job, such as task.job(...) returns, not {type(job).__name__}")
     if job.create_before is not None:
         raise ValueError("create_before cannot be used, because the relay sets it")
-    for field in ("id", "tenant", "queue"):
-        if not isinstance(name := job.spec.get(field, ""), str) or not re.fullmatch("[A-Za-z0-9._:@+{}-]{0,128}", name):
-            raise ValueError(f"{field} must have at most 128 letters, digits and ._:@+{{}}-, but is {name!r:.140}")
-    if len(text := json.dumps(with_trace(job.spec))) > _MAX_JOB_BYTES:
+    check_job(spec := with_trace(job.spec), max_payload_bytes)
+    if len(text := json.dumps(spec)) > _MAX_JOB_BYTES:
         raise ValueError(f"the job has {len(text)} bytes of JSON, and the limit is 4 MiB")
     if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):
         raise ValueError("idempotency_key must have 1 to 128 printable ASCII characters")

@@ -272,6 +272,8 @@ class _Run:
                 self._reports.send(*details)
             case ("not dead", number):
                 self._reports.discard(number)
+            case ("killed", lease, failed) if notify := self._app._carillon_on_killed:
+                host.loop.run_in_executor(None, notify, lease, failed, host.worker)
             case ("sentry", data):
                 _sentry.Report.unpack(data).send()
             case ("untraced",) if _tracing.has_provider() and not self._has_warned_of_traces:

@@ -1,7 +1,9 @@
 """The tasks of test_django.py."""
 
 import asyncio
+import itertools
 import os
+import pkgutil
 import threading
 
 from asgiref.sync import sync_to_async
@@ -16,7 +18,34 @@ together = threading.Barrier(2)
 
 
 class Declined(Exception):
+    class lowercase(Exception):
+        pass
+
+
+class Refused(carillon.NonRetryable):
     pass
+
+
+@task
+def throw(path):
+    raise pkgutil.resolve_name(path)("example.com: no")
+
+
+@task(takes_context=True)
+def record_id(context, name):
+    connection.cursor().execute("INSERT INTO effects VALUES (%s)", [context.task_result.id])
+    return context.task_result.id
+
+
+@task
+@carillon.django.options(attempt_timeout=1)
+def block():
+    sum(itertools.count())  # It runs no Python code, so it cannot be interrupted.
+
+
+@task
+def crash():
+    os._exit(3)
 
 
 @task
@@ -117,7 +146,7 @@ def abandon_transaction():
 
 
 def broken_receiver(task_result, **details):
-    raise OSError(f"signal {task_result.id} {task_result.status}")
+    raise OSError(f"signal {task_result.id} {task_result.status} {' '.join(e.exception_class_path for e in task_result.errors)}")
 
 
 task_started.connect(broken_receiver, carillon.django.TaskBackend)

@@ -10,16 +10,16 @@ from .base import Adapter, AsyncAdapter, packages_of
 from .bridge import Inline
 
 
-def for_blocking(connection: object) -> AsyncAdapter:
-    """Returns an adapter whose coroutines never suspend."""
-    adapter = _adapt(connection)
+def for_blocking(connection: object, *, joins: bool = False) -> AsyncAdapter:
+    """Returns an adapter whose coroutines never suspend. With joins, a session with several databases uses the one that it is changing."""
+    adapter = _adapt(connection, joins)
     if isinstance(adapter, AsyncAdapter):
         raise TypeError(f"{type(connection).__name__} is an async connection; use enqueue_async, once_async or prune_once_async")
     return Inline(adapter)
 
 
-def for_async(connection: object) -> AsyncAdapter:
-    adapter = _adapt(connection)
+def for_async(connection: object, *, joins: bool = False) -> AsyncAdapter:
+    adapter = _adapt(connection, joins)
     if isinstance(adapter, Adapter):
         raise TypeError(
             f"{type(connection).__name__} is a blocking connection; call enqueue, once or prune_once in a thread, "
@@ -28,7 +28,7 @@ def for_async(connection: object) -> AsyncAdapter:
     return adapter
 
 
-def _adapt(connection: Any) -> Adapter | AsyncAdapter:
+def _adapt(connection: Any, joins: bool) -> Adapter | AsyncAdapter:
     if isinstance(connection, Adapter | AsyncAdapter):
         return connection
     packages = packages_of(connection)
@@ -39,7 +39,7 @@ def _adapt(connection: Any) -> Adapter | AsyncAdapter:
     if "sqlalchemy" in packages and not hasattr(connection, "cursor"):  # Its raw connections are those of DB-API.
         from .sqlalchemy import adapt
 
-        return adapt(connection)
+        return adapt(connection, joins)
     if "asyncpg" in packages and hasattr(connection, "fetchrow"):
         return Asyncpg(connection)
     if "psycopg" in packages and hasattr(connection, "__aenter__") and hasattr(connection, "cursor"):

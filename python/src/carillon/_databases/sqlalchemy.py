@@ -7,7 +7,8 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager
 from typing import Any, TypeVar, cast
 
 from sqlalchemy import text
-from sqlalchemy.engine import Connection
+from sqlalchemy.engine import Connection, Engine
+from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session
 
 from .base import Adapter, AsyncAdapter, cannot_join, values_of
@@ -17,21 +18,44 @@ from .dbapi import in_autocommit_mode, sqlite_autocommits
 R = TypeVar("R")
 
 
-def adapt(target: Any) -> Adapter | AsyncAdapter:
+def adapt(target: Any, joins: bool) -> Adapter | AsyncAdapter:
     # The async classes are recognized by their attributes, because importing them needs greenlet.
     if hasattr(target, "session_factory"):  # scoped_session or async_scoped_session
         target = target()
     if isinstance(target, Session | Connection):
-        return _Blocking(target)
+        return _Blocking(target, joins)
     if blocking := getattr(target, "sync_session", None) or getattr(target, "sync_connection", None):
-        return _Async(target, _Blocking(blocking))
+        return _Async(target, _Blocking(blocking, joins))
     raise TypeError(f"the outbox and once need a session or an open connection of SQLAlchemy, not {type(target).__name__}")
 
 
+def _choose_bind(session: Session, joins: bool) -> Engine | Connection:
+    """Returns the database of the outbox, for a session that has no default bind.
+
+    Only enqueue, which joins the caller's changes, may infer it from those. Every delivery of once must choose the same database.
+    """
+    binds: dict[Any, Engine | Connection] = getattr(session, "binds", None) or getattr(session, "_Session__binds", {})  # 2.1 or 2.0
+    named = {bind for key, bind in binds.items() if getattr(key, "name", None) == "carillon_outbox"}
+    candidates = named or set(binds.values())
+    if len(candidates) != 1 and joins:
+        changed = {session.get_bind(type(instance)) for instance in (*session.new, *session.dirty, *session.deleted)}
+        candidates = changed or candidates & set(getattr(session.get_transaction(), "_connections", ()))
+    if len(candidates) != 1:
+        raise TypeError(
+            "cannot tell which of the session's databases has the outbox; "
+            "add Table('carillon_outbox', MetaData()) to its binds, with that database's engine"
+        )
+    return candidates.pop()
+
+
 class _Blocking(Adapter):
-    def __init__(self, target: Session | Connection) -> None:
+    def __init__(self, target: Session | Connection, joins: bool) -> None:
         self._target = target
-        self._bind = target.get_bind() if isinstance(target, Session) else target
+        self._bind_arguments: dict[str, Any] = {}
+        try:
+            self._bind = target.get_bind() if isinstance(target, Session) else target
+        except UnboundExecutionError:
+            self._bind = self._bind_arguments["bind"] = _choose_bind(cast(Session, target), joins)
         self.dialect = self._bind.dialect.name.replace("mariadb", "mysql")
 
     def execute(self, sql: str, parameters: Sequence[Any]) -> int:
@@ -73,14 +97,17 @@ class _Blocking(Adapter):
         return root is not None
 
     def _pooled_connection(self) -> Any:
-        connection = self._target.connection() if isinstance(self._target, Session) else self._target
+        connection = self._target.connection(dict(self._bind_arguments)) if isinstance(self._target, Session) else self._target
         if not connection.in_transaction():
             connection.begin()  # as the next statement would; an event listener may send BEGIN
         return connection.connection
 
     def _run(self, sql: str, parameters: Sequence[Any]) -> Any:
         named = {f"p{index}": value for index, value in enumerate(parameters)}
-        return self._target.execute(text(sql % tuple(f":{name}" for name in named)), named)
+        statement = text(sql % tuple(f":{name}" for name in named))
+        if isinstance(self._target, Session):
+            return self._target.execute(statement, named, bind_arguments=dict(self._bind_arguments))
+        return self._target.execute(statement, named)
 
 
 class _Async(Bridge):

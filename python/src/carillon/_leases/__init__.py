@@ -12,7 +12,8 @@ The processes exchange tuples, in which a number identifies an attempt:
                           ("lost", number), ("lingering", number, whether it is)
     to the worker:        ("start", number, lease), ("interrupt", number, reason), ("stuck", number, text), ("started", total),
                           ("suspend", number), ("log", level, text), ("ping", problem or None), ("exit", error or None),
-                          ("dead", number, failed, tags, whether the server has confirmed it), ("not dead", number) after a failure
+                          ("dead", number, failed, tags, whether the server has confirmed it), ("not dead", number) after a failure,
+                          ("killed", lease, failed) if a task's process has ended without an outcome
     from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("pong",), ("stop",)
     to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease), ("interrupt", reason), ("suspend",)
     from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory)

@@ -117,7 +117,7 @@ class _Manager:
                 self._interrupt(self._running[number], self._running[number].why_ended())
             case ("timeout", number):
                 self._interrupt(self._running[number], "timeout")
-            case ("record" | "started" | "report" | "sentry" | "untraced", *_):
+            case ("record" | "started" | "report" | "sentry" | "untraced" | "killed", *_):
                 self._parent.send(*message)
             case ("alive",):
                 self._parent.responded()

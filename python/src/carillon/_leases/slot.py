@@ -46,6 +46,7 @@ class Slot:
 
     _process: TaskProcess  # except while ABSENT
     lease: Lease  # while BUSY or INTERRUPTED
+    _granted: Message  # likewise
 
     def __init__(self, config: PoolConfig, handle: Callable[[tuple[Any, ...]], None], changed: Callable[[Slot], None]) -> None:
         self.state = State.ABSENT
@@ -64,6 +65,7 @@ class Slot:
 
     def start(self, lease: Lease, granted: Message) -> None:
         self.state, self.lease, self._outcome = State.BUSY, lease, None
+        self._granted = granted
         self._tasks += 1
         self._process.send("start", lease.number, granted)
 
@@ -123,9 +125,10 @@ class Slot:
             error_type = _sources.TIMEOUT_TYPE if self.lease.reason == "timeout" else "carillon.Interrupted"
         else:
             error_type = self._process.fatal_signal() or "SystemExit"
-        return failure(
-            error, _sources.origin(error_type, _sources.location(_sources.frames_in(self._process.stack), self._config.packages))
-        )
+        place = _sources.location(_sources.frames_in(self._process.stack), self._config.packages)
+        outcome = failure(error, _sources.origin(error_type, place))
+        self._handle(("killed", self._granted, outcome["failed"]))
+        return outcome
 
     def _spawn(self) -> None:
         if self._is_closed:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from django.apps import apps
@@ -21,7 +21,7 @@ from .. import outbox
 from ..app import App, Job
 from ..errors import CarillonError
 from ..options import Options
-from . import _backlog, _registry, _results
+from . import _backlog, _registry, _results, _sqlite
 from ._config import config_of
 from ._jobs import ENQUEUED_HEADER, make_job, new_result_id
 
@@ -29,10 +29,14 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 _NAME = re.compile("[A-Za-z0-9._:@+{}-]{1,128}")
+_RUN_ID = re.compile(rf"{_NAME.pattern}(~[A-Za-z0-9._:@+{{}}-]+){{3,4}}")
 
 
 class TaskBackend(BaseTaskBackend):
-    """Enqueues through the outbox inside a transaction, and otherwise directly. A result's id is that of its job."""
+    """Enqueues through the outbox inside a transaction, and otherwise directly.
+
+    A result's id is that of its job, or of its execution if the job can have several.
+    """
 
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
 
@@ -55,7 +59,8 @@ class TaskBackend(BaseTaskBackend):
         identity: Options = {"id": id, "idempotency_key": id, "headers": {ENQUEUED_HEADER: now.astimezone().isoformat()}}
         job = make_job(self.app, task, args, kwargs, identity)
         if connection := self._transaction():
-            outbox.enqueue(connection, job, strict=True)
+            with _sqlite.explaining_locks(connection):
+                outbox.enqueue(connection, job, strict=True, max_payload_bytes=config_of(self.alias).max_payload_bytes)
         else:
             job.enqueue()
         result = _results.new_result(self.alias, id, task, args, kwargs, now)
@@ -63,9 +68,12 @@ class TaskBackend(BaseTaskBackend):
         return result
 
     def get_result(self, result_id: str) -> TaskResult:
-        is_valid = isinstance(result_id, str) and _NAME.fullmatch(result_id)
-        # The relay may move the job between the first two reads.
-        for read in (self._from_server, self._from_outbox, self._from_server) if is_valid else ():
+        reads: list[Callable[[str], TaskResult | None]] = []
+        if isinstance(result_id, str) and _NAME.fullmatch(result_id):
+            reads = [self._from_server, self._from_outbox, self._from_server]  # The relay may move the job between the first two reads.
+        elif isinstance(result_id, str) and _RUN_ID.fullmatch(result_id):
+            reads = [self._from_execution]
+        for read in reads:
             if result := read(result_id):
                 return result
         raise TaskResultDoesNotExist(result_id)
@@ -74,7 +82,7 @@ class TaskBackend(BaseTaskBackend):
         if not apps.is_installed("carillon.django"):
             yield checks.Error(f"TASKS[{self.alias!r}] needs 'carillon.django' in INSTALLED_APPS", id="carillon.E001")
         try:
-            config_of(self.alias)
+            yield from _sqlite.check(config_of(self.alias).databases)
         except ImproperlyConfigured as error:
             yield checks.Error(str(error), id="carillon.E002")
 
@@ -100,6 +108,8 @@ class TaskBackend(BaseTaskBackend):
         request = {"id": id, "tenant": self.app._carillon_defaults.get("tenant")}
         try:
             job = self.app.client.call("JobService/GetJob", request, idempotent=True)["job"]
+            if job.get("schedule", {}).keys() & {"cron", "every"}:
+                raise TaskResultDoesNotExist(f"{id} is a recurring job, each of whose runs has its own result id")
             result = _results.from_job(self.alias, job)
             response = self.app.client.call("ActivityService/WaitJob", {**request, "wait": "0s"}, idempotent=True)
         except CarillonError as error:
@@ -108,6 +118,18 @@ class TaskBackend(BaseTaskBackend):
             raise
         _results.add_execution(result, response.get("execution", {}))
         return result
+
+    def _from_execution(self, id: str) -> TaskResult | None:
+        tenant = self.app._carillon_defaults.get("tenant") or "default"
+        request = {"id": f"{tenant}~{id}", "withPayload": True}
+        try:
+            execution = self.app.client.call("ExecutionService/GetExecution", request, idempotent=True)["execution"]
+            job = self.app.client.call("JobService/GetJob", {"id": execution["jobId"], "tenant": tenant}, idempotent=True)["job"]
+        except CarillonError as error:
+            if error.code in ("not_found", "invalid_argument"):
+                return None
+            raise
+        return _results.from_execution(self.alias, id, job, execution)
 
     def _from_outbox(self, id: str) -> TaskResult | None:
         for alias in config_of(self.alias).databases:

@@ -11,6 +11,7 @@ from django.core.signals import setting_changed
 from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
+from .._limits import check_max_payload
 from ..app import App
 from ._jobs import PER_CALL, check_options
 
@@ -20,13 +21,16 @@ class Config:
     app: App
     databases: tuple[str, ...]
     """The aliases of the databases that have an outbox."""
+    max_payload_bytes: int | None
 
 
 @functools.cache  # Django creates a backend for each thread and async context, and all should share one client.
 def config_of(alias: str) -> Config:
     options = dict(settings.TASKS[alias].get("OPTIONS", {}))
     databases = options.pop("databases", ["default"])
+    max_payload_bytes = options.pop("max_payload_bytes", None)
     try:
+        check_max_payload(max_payload_bytes)
         if isinstance(databases, str) or not set(databases) <= set(settings.DATABASES):
             raise ValueError(f"databases must be a list of aliases from DATABASES, but is {databases!r}")
         if "app" not in options:
@@ -38,7 +42,7 @@ def config_of(alias: str) -> Config:
             raise ValueError(f"{min(options)} cannot be combined with app; pass it to the App")
     except (AttributeError, ImportError, TypeError, ValueError) as error:
         raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS'] is invalid: {error}") from error
-    return Config(app, tuple(databases))
+    return Config(app, tuple(databases), max_payload_bytes)
 
 
 @receiver(setting_changed)

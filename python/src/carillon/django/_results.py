@@ -6,6 +6,7 @@ import base64
 import builtins
 import contextlib
 import copy
+import functools
 import json
 import re
 import sys
@@ -22,6 +23,7 @@ from django.utils import timezone
 from .._results import result_of, state_of
 from .._wire import HANDLER_HEADER, Message, parse_timestamp
 from ..errors import CarillonError, ResultTruncated, ResultUnavailable
+from ..execution import Execution
 from ._jobs import ENQUEUED_HEADER, POSITIONAL, PRIORITY_HEADER, RUN_AFTER_HEADER
 from ._registry import discover
 
@@ -49,7 +51,7 @@ class _Result(TaskResult):
 class _ReportedError(TaskError):
     @property
     def exception_class(self) -> type[BaseException]:
-        """Is Exception unless the class is loaded. Django would import it, but the name comes from a job."""
+        """Is a substitute with the same name unless the class is loaded. Django would import it, but the name comes from a job."""
         module, names = self.exception_class_path, list[str]()
         while module and module not in sys.modules:
             module, _, name = module.rpartition(".")
@@ -57,13 +59,24 @@ class _ReportedError(TaskError):
         found: object = sys.modules.get(module)
         for name in names:
             found = getattr(found, "__dict__", {}).get(name)
-        return found if isinstance(found, type) and issubclass(found, BaseException) else Exception
+        return found if isinstance(found, type) and issubclass(found, BaseException) else _substitute(self.exception_class_path)
+
+
+@functools.lru_cache(maxsize=256)
+def _substitute(path: str) -> type[Exception]:
+    module, _, name = path.rpartition(".")
+    return type(name, (Exception,), {"__module__": module})
 
 
 def update(frozen: object, **fields: object) -> None:
     """Changes a frozen dataclass, as Django's own backends do."""
     for name, value in fields.items():
         object.__setattr__(frozen, name, value)
+
+
+def result_id(execution: Execution) -> str:
+    """Returns the job's id if it has no other execution, and otherwise the execution's, which is shorter without the tenant."""
+    return execution.id.partition("~")[2] if execution._carillon_shares_job_id else execution.job_id
 
 
 def new_result(backend: str, id: str, task: Task, args: object, kwargs: object, enqueued_at: datetime | None) -> TaskResult:
@@ -84,6 +97,13 @@ def restore(backend: str, id: str, declared: Task, queue: str, headers: Mapping[
     return new_result(backend, id, task, kwargs.pop(POSITIONAL, []), kwargs, enqueued_at)
 
 
+def payload_of(message: Message) -> dict[str, Any]:
+    try:
+        return dict(json.loads(base64.b64decode(message.get("payload", ""))))
+    except (TypeError, ValueError):  # The job fails, and its errors say why.
+        return {}
+
+
 def from_job(backend: str, job: Message) -> TaskResult:
     """Takes the API's Job or JobSpec."""
     if job.get("redacted"):
@@ -91,12 +111,20 @@ def from_job(backend: str, job: Message) -> TaskResult:
     headers = job.get("headers", {})
     if (task := discover().get(name := headers.get(HANDLER_HEADER, ""))) is None:
         raise TaskResultDoesNotExist(f"job {job['id']} names {name!r}, which is not a Django task that this process has imported")
-    try:
-        payload = dict(json.loads(base64.b64decode(job.get("payload", ""))))
-    except (TypeError, ValueError):  # The job fails, and its errors say why.
-        payload = {}
-    result = restore(backend, job["id"], task, job["queue"], headers, payload)
+    result = restore(backend, job["id"], task, job["queue"], headers, payload_of(job))
     update(result, enqueued_at=result.enqueued_at or _time(job.get("createTime")))
+    return result
+
+
+def from_execution(backend: str, id: str, job: Message, execution: Message) -> TaskResult:
+    """Describes one run of a recurring job, or a workflow's step. The execution must have its payload."""
+    headers = job.get("headers", {})
+    for step in job.get("steps", ()):
+        if step["name"] == execution.get("step"):
+            headers = {HANDLER_HEADER: step["name"], **step.get("headers", {})}
+    own = {"id": id, "queue": execution["queue"], "payload": execution.get("payload", ""), "createTime": execution["nominalTime"]}
+    result = from_job(backend, {**job, **own, "headers": headers})
+    add_execution(result, execution)
     return result
 
 
@@ -111,7 +139,7 @@ def add_execution(result: TaskResult, execution: Message) -> None:
         finished_at=_time(execution.get("finishTime")),
         last_attempted_at=_time(attempts[-1].get("startTime")) if attempts else None,
         worker_ids=[workers.get(number + 1, "") for number in range(execution.get("attempt", 0))],
-        errors=[_error_of(attempt) for attempt in attempts if attempt.get("outcome") in _FAILURES],
+        errors=[error_of(attempt) for attempt in attempts if attempt.get("outcome") in _FAILURES],
     )
     if state == "succeeded":
         try:
@@ -128,12 +156,23 @@ def fail(result: TaskResult, reason: str) -> None:
     result.errors.append(_ReportedError(exception_class_path="carillon.JobFailed", traceback=reason + "\n"))
 
 
-def _error_of(attempt: Message) -> TaskError:
+def error_of(attempt: Message) -> TaskError:
+    """Takes the API's Attempt."""
     outcome = attempt["outcome"]
     path, text = _FAILURES[outcome], attempt.get("error") or outcome.removeprefix("OUTCOME_").replace("_", " ").lower()
-    if outcome == "OUTCOME_FAILED" and (named := re.match(r"(([\w<>]+\.)*_*[A-Z]\w*)(: |\n|$)", text)):
-        path = named[1] if named[2] else f"builtins.{named[1]}" if hasattr(builtins, named[1]) else path
+    if outcome in ("OUTCOME_FAILED", "OUTCOME_FAILED_FINAL"):
+        path = _class_path(attempt.get("errorType", "")) or (outcome == "OUTCOME_FAILED" and _class_path(text)) or path
     return _ReportedError(exception_class_path=path, traceback=text + "\n")
+
+
+def _class_path(text: str) -> str | None:
+    """Returns the path of the class with which a text begins. Only servers since 0.5.0 store the class apart from the message."""
+    if not (named := re.match(r"((?:[\w<>]+\.)*)(\w+)(: |\n|$)", text)):
+        return None
+    if named[1]:
+        return named[1] + named[2]
+    builtin = getattr(builtins, named[2], None)
+    return f"builtins.{named[2]}" if isinstance(builtin, type) and issubclass(builtin, BaseException) else None
 
 
 def _time(text: str | None) -> datetime | None:

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import functools
 import inspect
 import logging
+import time
 import traceback
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from typing import Any
 
 import django
@@ -26,12 +29,13 @@ from .._attempt import NeedsUpgrade, active
 from .._durable.journal import Suspended
 from .._middleware import Manager
 from .._values import UnknownArgument
+from .._wire import Message
 from ..app import App
 from ..execution import Execution, NonRetryable, Snooze, current
 from ._backend import TaskBackend, backend_named
 from ._jobs import POSITIONAL, check_arguments
 from ._registry import discover
-from ._results import restore, update
+from ._results import error_of, payload_of, restore, result_id, update
 
 
 def load(alias: str) -> App:
@@ -49,6 +53,7 @@ def load(alias: str) -> App:
     app.tasks, app.middleware = dict(app.tasks), [manage_connections, *app.middleware]
     for name, task in tasks.items():
         app.task(name=name, queue=task.queue_name)(_handler(backend, task))
+    app._carillon_on_killed = functools.partial(_report_killed, backend)
     db.connections.close_all()  # those that imports and system checks have opened
     return app
 
@@ -143,15 +148,34 @@ async def _await(coroutine: Any) -> Any:
 def _start(alias: str, task: Task, payload: dict[str, Any]) -> TaskResult:
     if not isinstance(payload.get(POSITIONAL, []), list):
         raise NonRetryable(f"the payload's member {POSITIONAL!r} must be a list of positional arguments")
-    execution, now = current(), timezone.now()
-    result = restore(alias, execution.job_id, task, execution.queue, execution.headers, payload)
+    result = _running(alias, task, current(), payload, active.get().host.worker)
     try:
         check_arguments(task, result.args, result.kwargs)
     except TypeError as error:
         raise (NeedsUpgrade if isinstance(error, UnknownArgument) else NonRetryable)(str(error)) from None
-    workers = [""] * (execution.attempt - 1) + [active.get().host.worker]  # Django counts the attempts by this list.
+    return result
+
+
+def _running(alias: str, task: Task, execution: Execution, payload: dict[str, Any], worker: str) -> TaskResult:
+    result, now = restore(alias, result_id(execution), task, execution.queue, execution.headers, payload), timezone.now()
+    workers = [""] * (execution.attempt - 1) + [worker]  # Django counts the attempts by this list.
     update(result, status=TaskResultStatus.RUNNING, started_at=now, last_attempted_at=now, worker_ids=workers)
     return result
+
+
+def _report_killed(backend: TaskBackend, lease: Message, failed: Message, worker: str) -> None:
+    """Sends task_finished for a task whose process has died before it could."""
+    execution = Execution(lease)
+    if not (task := discover().get(execution.kind)):
+        return
+    result = _running(backend.alias, task, execution, payload_of(lease), worker)
+    started = timezone.now() - timedelta(seconds=time.monotonic() - lease["received"])
+    update(result, status=TaskResultStatus.FAILED, started_at=started, last_attempted_at=started, finished_at=timezone.now())
+    result.errors.append(error_of({**failed, "outcome": "OUTCOME_FAILED"}))
+    try:
+        task_finished.send_robust(type(backend), task_result=result)
+    finally:
+        _recycle(close=True)
 
 
 def _call(result: TaskResult) -> Any:

@@ -56,6 +56,8 @@ type Node struct {
 	terminator *datadir.Terminator
 	// work has the goroutines that stop first. links has those that respond to peers, which stop afterwards.
 	work, links *loop.Group
+	// isStopping is set once the node has been asked to stop, but not if a part has failed.
+	isStopping *atomic.Bool
 	// reopening ends, with a reopenRequest as its cause, when the node must close and open again.
 	reopening     context.Context
 	requestReopen context.CancelCauseFunc
@@ -132,8 +134,10 @@ func newNode(cfg Config, secrets secretFiles) (*Node, error) {
 		return nil, err
 	}
 	reopening, requestReopen := context.WithCancelCause(context.Background())
+	isStopping := new(atomic.Bool)
+	cfg.Logger = slog.New(stopLog{Handler: cfg.Logger.Handler(), isStopping: isStopping})
 	return &Node{
-		reopening: reopening, requestReopen: requestReopen, secrets: secrets,
+		reopening: reopening, requestReopen: requestReopen, secrets: secrets, isStopping: isStopping,
 		cfg: cfg, logger: cfg.Logger, started: time.Now(), zones: zones, work: loop.NewGroup(), links: loop.NewGroup(),
 		terminator: &datadir.Terminator{Logger: cfg.Logger, Exit: cfg.exit(), Remedy: cfg.remedy()},
 		local:      &hosted.Shards{}, live: new(atomic.Pointer[services]),
@@ -172,6 +176,7 @@ func (n *Node) run(ctx context.Context) error {
 		stopServing()
 	}
 	<-serving.Done()
+	n.isStopping.Store(ctx.Err() != nil)
 	defer time.AfterFunc(2*n.cfg.ShutdownTimeout, n.reportStuckStop).Stop()
 	n.handOver() // not later: connections take a second to close, and jobs that fall due here would wait for that
 	err = errors.Join(err, front.Wait())

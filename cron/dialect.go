@@ -16,7 +16,7 @@ const (
 	// DialectUnspecified is Carillon's syntax. An expression that means something else
 	// in another scheduler gets a warning.
 	DialectUnspecified Dialect = iota
-	// DialectStandard is Carillon's syntax, without that warning.
+	// DialectStandard is Carillon's syntax, without warnings.
 	DialectStandard
 	// DialectQuartz has seconds first, an optional year last, and days of the week from
 	// 1 (Sunday) to 7.
@@ -46,7 +46,8 @@ type Translation struct {
 	// Zone is the time zone of a CRON_TZ= or TZ= prefix, or empty. It is not checked.
 	Zone string
 	// Warning shows both readings of an expression whose meaning depends on the
-	// dialect. It is only set for DialectUnspecified.
+	// dialect, if that is DialectUnspecified. Except with DialectStandard, it also explains
+	// an expression that restricts both the day of month and the day of week.
 	Warning string
 }
 
@@ -92,7 +93,7 @@ func isPlain(text string) bool {
 			return false
 		}
 	}
-	return !hasVixieDayRule(text)
+	return !mayRestrictBothDays(text)
 }
 
 var (
@@ -127,6 +128,9 @@ func translate(text string, d Dialect) (t Translation, err error) {
 		if t.Warning, err = checkStandard(t.Line); d != DialectUnspecified {
 			t.Warning = ""
 		}
+	}
+	if err == nil && t.Warning == "" && d != DialectStandard {
+		t.Warning = eitherDayWarning(t.Line)
 	}
 	return t, err
 }

@@ -65,6 +65,28 @@ func TestAnAmbiguousExpressionGetsAWarningWithBothReadings(t *testing.T) {
 	}
 }
 
+func TestRestrictingBothDayFieldsGetsAWarningWithTheDaysThatMatchBoth(t *testing.T) {
+	for text, want := range map[string]string{
+		"0 22 1-7 * SAT":                   `write "0 22 * * SAT#1"`,
+		"0 0 22 8-14 * 1,5 2030":           `write "0 0 22 * * MON#2,FRI#2 2030"`,
+		"TZ=UTC 0 22 1-7,15-21 * Saturday": `write "0 22 * * SAT#1,SAT#3"`,
+		"0 22 25-31 * 7":                   `write "0 22 * * SUNL"`,
+		"0 22 1-8 * SAT":                   "exclude the other weekdays",
+		"0 0 13 * FRI":                     "exclude the other weekdays",
+		"0 22 * * SAT#1":                   "",
+		"0 22 1-7 * *":                     "",
+		"0 22 1-7 * */1":                   "",
+	} {
+		got, err := Translate(text, DialectUnspecified)
+		if err != nil || !strings.Contains(got.Warning, want) || (want == "") != (got.Warning == "") {
+			t.Errorf("%q: got %q, %v; want %q", text, got.Warning, err, want)
+		}
+		if got, err := Translate(text, DialectStandard); err != nil || got.Warning != "" {
+			t.Errorf("%q in the standard dialect: got %q, %v", text, got.Warning, err)
+		}
+	}
+}
+
 func TestErrorsNameTheDialectAndOurForm(t *testing.T) {
 	for _, c := range []struct {
 		dialect    Dialect
@@ -147,7 +169,7 @@ func TestReadable(t *testing.T) {
 	}
 }
 
-func TestTheReadableFormHasTheSameCanonicalFormAndNoWarning(t *testing.T) {
+func TestTheReadableFormHasTheSameCanonicalFormAndNoDialectWarning(t *testing.T) {
 	check := func(t interface{ Fatalf(string, ...any) }, text string) {
 		p, seconds, err := parse(text)
 		if err != nil {
@@ -157,7 +179,7 @@ func TestTheReadableFormHasTheSameCanonicalFormAndNoWarning(t *testing.T) {
 		if again, err := Parse(shown); err != nil || again != p {
 			t.Fatalf("%q is shown as %q, which is %q (%v)", text, shown, again, err)
 		}
-		if got, err := Translate(shown, DialectUnspecified); err != nil || got != (Translation{Line: shown}) {
+		if got, err := Translate(shown, DialectUnspecified); err != nil || got != (Translation{Line: shown, Warning: eitherDayWarning(shown)}) {
 			t.Fatalf("%q: %+v, %v", shown, got, err)
 		}
 		if !seconds {

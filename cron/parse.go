@@ -32,7 +32,7 @@ type SyntaxError struct {
 func (e *SyntaxError) Error() string {
 	text := e.Text
 	if len(text) > shownBytes {
-		text = text[:shownBytes] + "…"
+		text = strings.ToValidUTF8(text[:shownBytes], "") + "…"
 	}
 	switch {
 	case e.Column == 0:

@@ -57,6 +57,7 @@ func TestACronJobKeepsItsPolicies(t *testing.T) {
 		retry {max_attempts: 3 first_delay {seconds: 10} max_delay {seconds: 360} max_elapsed {seconds: 600}}
 		content_type: "application/json" payload: '{"image":"shop/report:1","command":["sh","-c"],"args":["a && b"],"env":{"LEVEL":"debug"}}'`)
 	want := map[int]string{
+		9:  "also on every MON",
 		13: "spec.successfulJobsHistoryLimit is not carried over", 22: "volumes", 30: "LEVEL is copied", 31: "secret", 32: "DB", 33: `"proxy"`,
 	}
 	if wantNotes(t, r, want); len(r.Notes) != len(want) || strings.Contains(fmt.Sprint(r), "hunter2") {

@@ -38,6 +38,9 @@ func (c *conversion) schedule(line int, text string, dialect cron.Dialect, zone 
 	} else if plain, _ := cron.Translate(t.Line, cron.DialectUnspecified); plain.Warning != "" {
 		// The dialect is known here, so write the expression in a form that the server has no doubt about.
 		t.Line = cron.Readable(compiled.Lines()[0])
+		if readable, _ := cron.Translate(t.Line, c.Dialect); readable.Warning != "" && c.Dialect == cron.DialectUnspecified {
+			c.note(line, "%s", withOurFlag(readable.Warning)) // it restricts both day fields
+		}
 	}
 	return &carillonv1.Schedule{When: &carillonv1.Schedule_Cron{Cron: &carillonv1.Cron{Lines: []string{t.Line}, Zone: cmp.Or(zone, "UTC")}}}, nil
 }

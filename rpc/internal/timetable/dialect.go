@@ -88,8 +88,12 @@ func translateExclusions(v *validate.Violations, out *storagev1.Cron, dialect ca
 			continue
 		}
 		out.ExcludeLines = convert.WithElement(out.ExcludeLines, i, cron.ShortenNames(line))
-		if dialect != carillonv1.CronDialect_CRON_DIALECT_STANDARD && isAmbiguous(line) {
+		switch t, _ := cron.Translate(line, cron.DialectUnspecified); {
+		case dialect == carillonv1.CronDialect_CRON_DIALECT_STANDARD || t.Warning == "":
+		case isAmbiguous(line):
 			v.Warn(warnCronExclusions, remedy, line)
+		default:
+			v.Warn(warnCronExclusions, "in the exclusions, %s", t.Warning)
 		}
 	}
 }

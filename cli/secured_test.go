@@ -3,8 +3,10 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -124,6 +126,33 @@ func TestCommandsExplainWhyASecuredNodeRefusesThem(t *testing.T) {
 	s.expect(exit.Denied, asViewer+"jobs create --in 1h", "permission_denied", "auth whoami")
 }
 
+func TestOnlyWhatIsWithheldIsMarkedAsHidden(t *testing.T) {
+	s := startTLSNode(t, node.Security{})
+	saveText(t, "viewer.token", s.expect(exit.OK, "tokens create viewer --role viewer --tenant * --queue *"))
+	for id, c := range map[string]struct {
+		program           string
+		isRedacted, fails bool
+	}{"silent": {"true", false, false}, "talks": {"echo hi", true, false}, "fails": {"false", true, true}} {
+		s.expect(exit.OK, "jobs create --max-attempts 1 --id "+id+" --queue "+id)
+		ctx, stop := context.WithCancel(t.Context())
+		var worker sync.WaitGroup
+		worker.Go(func() {
+			Run(ctx, words("carillon work --queue "+id+" -- "+c.program), strings.NewReader(""), io.Discard, io.Discard)
+		})
+		Run(ctx, words("carillon jobs wait "+id), strings.NewReader(""), io.Discard, io.Discard)
+		stop()
+		worker.Wait()
+		const viewer = "--token-file viewer.token "
+		if out := s.expect(exit.OK, viewer+"jobs history "+id); strings.Contains(out, cell.Hidden) != c.fails {
+			t.Errorf("the history of %s is wrong about its error:\n%s", id, out)
+		}
+		execution := regexp.MustCompile(`acme~[^"]+`).FindString(s.expect(exit.OK, "jobs history -o json "+id))
+		if out := s.expect(exit.OK, viewer+"executions get -o json "+execution); strings.Contains(out, `"redacted": true`) != c.isRedacted {
+			t.Errorf("the execution of %s is wrong about what it omits:\n%s", id, out)
+		}
+	}
+}
+
 func TestAProducerThatMayNotReadPayloadsNeitherLosesNorMisreportsThem(t *testing.T) {
 	s := startTLSNode(t, node.Security{})
 	saveText(t, "ci.token", s.expect(exit.OK, "tokens create ci --role producer --tenant acme --queue acme.*"))
@@ -145,7 +174,7 @@ func TestAProducerThatMayNotReadPayloadsNeitherLosesNorMisreportsThem(t *testing
 	s.expect(exit.OK, ci+"jobs trigger a")
 	for line, want := range map[string]string{
 		"jobs get a": "needs permission to read payloads", "jobs get a -o json": `"redacted": true`,
-		"jobs history a": cell.Hidden, "executions list": cell.Hidden, "queues list": cell.Hidden, "jobs list": "acme.mail", "jobs occurrences a": "VERDICT",
+		"queues list": cell.Hidden, "jobs list": "acme.mail", "jobs occurrences a": "VERDICT",
 	} {
 		s.expect(exit.OK, ci+line, want)
 	}

@@ -106,7 +106,8 @@ func TestEveryQueueWithExecutionsIsListedWithItsCounts(t *testing.T) {
 	for queue, counts := range want {
 		s.expectCounts(queue, false, counts)
 	}
-	_, err := s.GetQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "done", WithCounts: true})
+	s.expectCounts("done", false, "0 0 0 0") // its worker may return
+	_, err := s.GetQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "unused", WithCounts: true})
 	wantCode(t, err, connect.CodeNotFound)
 	_, err = s.GetQueue(t.Context(), &carillonv1.GetQueueRequest{Name: "mixed"})
 	wantCode(t, err, connect.CodeNotFound)

@@ -94,7 +94,7 @@ func newServices(b Backend, opts Options) *services {
 			Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Logs: logs, Level: level, Children: jobService, Log: log,
 			Journals: opts.Journals, Stopping: opts.Stopping,
 		},
-		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Level: level},
+		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Workers: opts.ClusterWorkers, Level: level},
 		tenants: &tenants.Service{Store: b, Usage: b, Clock: b},
 		pauses:  &pauses.Service{Store: b, Clock: b},
 		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: b, Clock: b, Log: log},

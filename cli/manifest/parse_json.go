@@ -8,6 +8,7 @@ import (
 	"io"
 	"unicode/utf8"
 
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
@@ -33,7 +34,7 @@ func parseJSON(src *source, document, job func(*node) error) error {
 			return nil
 		case errors.As(err, &syntax):
 			src.consume(src.offset + int64(len(src.window)-len(bytes.TrimLeft(src.window, " \t\r\n,:"))))
-			return &syntaxError{line: src.line, text: "is not valid JSON: " + err.Error()}
+			return &syntaxError{line: src.line, text: "is not valid JSON: " + userinput.DescribeJSONError(err, src.window)}
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			src.consume(src.offset + int64(len(src.window)))
 			return &syntaxError{line: src.line, text: "is not valid JSON: unexpected end of input"}

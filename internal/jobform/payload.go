@@ -43,12 +43,16 @@ func parsePayload(text, format string) ([]byte, error) {
 	case formatJSON:
 		var syntax *json.SyntaxError
 		if errors.As(json.Unmarshal([]byte(text), new(json.RawMessage)), &syntax) {
-			return nil, fmt.Errorf("this is not valid JSON (line %d: %v); correct it, or choose the payload format Text", lineOf(syntax, text), syntax)
+			return nil, fmt.Errorf("this is not valid JSON (%s); correct it, or choose the payload format Text", describeSyntax(syntax, text))
 		}
 	default:
 		return nil, errors.New("choose a payload format")
 	}
 	return []byte(text), nil
+}
+
+func describeSyntax(syntax *json.SyntaxError, text string) string {
+	return fmt.Sprintf("line %d: %s", lineOf(syntax, text), userinput.DescribeJSONError(syntax, []byte(text)))
 }
 
 // lineOf returns the number of the line of text that has a syntax error.

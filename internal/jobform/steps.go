@@ -50,7 +50,7 @@ func parseSteps(steps protoreflect.List, text string) error {
 	var elements []json.RawMessage
 	err := json.Unmarshal([]byte(text), &elements)
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("this is not valid JSON (line %d: %v)", lineOf(syntax, text), syntax)
+		return fmt.Errorf("this is not valid JSON (%s)", describeSyntax(syntax, text))
 	}
 	if err != nil {
 		return errors.New(`enter a JSON array, such as [{"name": "first"}]`)

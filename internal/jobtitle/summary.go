@@ -26,8 +26,9 @@ const (
 )
 
 const (
-	maxTextBytes = 1024
-	maxItemBytes = 256
+	maxTextBytes  = 1024
+	maxItemBytes  = 256
+	maxTitleSteps = 3
 	// maxPathBytes keeps an origin within the limit for a label's value.
 	maxPathBytes = 230
 	ellipsis     = "…"
@@ -43,6 +44,8 @@ type Definition struct {
 	// OnceKey is the unique or debounce key.
 	OnceKey, SequenceKey, FairnessKey   string
 	Queue, ContentType, Handler, Origin string
+	// Steps has the names of a workflow's steps.
+	Steps []string
 	// Payload is needed only if IsCommand.
 	Payload []byte
 }
@@ -66,9 +69,9 @@ func (d *Definition) key() string {
 	return key
 }
 
-// PublicContains reports whether the id, the key, the origin or a child's name contains text, which must be in lower case.
+// PublicContains reports whether the id, the key, the origin, or the name of a child or step contains text, which must be in lower case.
 func (d *Definition) PublicContains(text string) bool {
-	return anyContains(text, d.ID, d.key(), d.Origin, d.ChildName)
+	return anyContains(text, d.ID, d.key(), d.Origin, d.ChildName) || anyContains(text, d.Steps...)
 }
 
 // ProtectedContains is the same for the task and the command.
@@ -85,6 +88,7 @@ func Summarize(d Definition) *v1.JobSummary {
 	s := &v1.JobSummary{
 		Task: shorten(d.Handler, maxTextBytes), Command: shorten(d.command(), maxTextBytes), Key: strings.Clone(d.key()), Origin: strings.Clone(d.Origin),
 	}
+	s.Steps = stepsTitle(d.Steps)
 	name := d.ID
 	if s.Key != "" {
 		name = strings.TrimPrefix(name, idhash.TagOf(s.Key))
@@ -95,6 +99,14 @@ func Summarize(d Definition) *v1.JobSummary {
 		s.Name = strings.Clone(name)
 	}
 	return s
+}
+
+func stepsTitle(names []string) string {
+	title := strings.Clone(strings.Join(names[:min(len(names), maxTitleSteps)], ", "))
+	if len(names) > maxTitleSteps {
+		title += " and " + strconv.Itoa(len(names)-maxTitleSteps) + " more"
+	}
+	return title
 }
 
 // childTitle returns a child's name behind the {tag} of its id, which is the id or the tag of the job that began the family.

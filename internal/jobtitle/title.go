@@ -1,5 +1,5 @@
 // Package jobtitle decides what a job is called in lists, headings and notifications: the id that its creator chose, or else its task,
-// its crontab command or its key. The server makes a summary of these, and its clients make a title from the summary.
+// its crontab command, its key or its steps. The server makes a summary of these, and its clients make a title from the summary.
 //
 // A title is one line without control characters, but it is not escaped for HTML or Markdown. All functions are safe for concurrent use.
 package jobtitle
@@ -16,7 +16,7 @@ import (
 
 // Of returns the title of the job with the given id. The summary may be nil.
 func Of(s *v1.JobSummary, jobID string) string {
-	return cmp.Or(s.GetName(), Line(s.GetTask()), Line(s.GetCommand()), Line(s.GetKey()), jobID)
+	return cmp.Or(s.GetName(), Line(s.GetTask()), Line(s.GetCommand()), Line(s.GetKey()), Line(s.GetSteps()), jobID)
 }
 
 // Details returns the parts of a summary that are not its title.
@@ -34,10 +34,18 @@ func OfJob(job *v1.Job) string {
 		s = Summarize(Definition{
 			ID: job.GetId(), Queue: job.GetQueue(), ContentType: job.GetContentType(), Payload: job.GetPayload(),
 			Handler: job.GetHeaders()[jobheader.Handler], OnceKey: cmp.Or(job.GetUniqueKey(), job.GetDebounceKey()),
-			SequenceKey: job.GetSequenceKey(), FairnessKey: job.GetFairnessKey(),
+			SequenceKey: job.GetSequenceKey(), FairnessKey: job.GetFairnessKey(), Steps: StepNames(job.GetSteps()),
 		})
 	}
 	return Of(s, job.GetId())
+}
+
+// StepNames returns the value of Definition.Steps for steps in their stored form or that of the API.
+func StepNames[Step interface{ GetName() string }](steps []Step) (names []string) {
+	for _, step := range steps {
+		names = append(names, step.GetName())
+	}
+	return names
 }
 
 // Origin returns the position of a crontab's line as FILE:LINE, or "" for any other job.

@@ -25,6 +25,9 @@ func TestATitleIsWhatTheCreatorWrote(t *testing.T) {
 		"ls -l":                 {ID: "ls-0123abcd-2", ContentType: ScriptType, Payload: []byte("export A='b'\nls -l")},
 		"order-42 / ship|post":  {ID: "{order-42}4B0oNDgRNRuF4B0o", ChildName: "ship", Handler: "post"},
 		"ship\uFFFD":            {ID: "{" + generated + "}4B0oNDgRNRuF4B0o", ChildName: "ship\u202e"},
+		"a, b, c":               {ID: generated, Steps: []string{"a", "b", "c"}},
+		"a, b, c and 1 more":    {ID: generated, Steps: []string{"a", "b", "c", "d"}},
+		"nightly":               {ID: "nightly", Steps: []string{"a"}},
 		"script":                {ID: "script", ContentType: ScriptType, Payload: []byte("ls")},
 	} {
 		s := Summarize(d)

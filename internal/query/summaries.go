@@ -21,6 +21,7 @@ func definitionOf(jobID string, j *storagev1.Job, t *storagev1.Template) jobtitl
 		SequenceKey: cmp.Or(j.GetSequence(), t.GetSequence()).GetKey(), FairnessKey: cmp.Or(t.GetFairnessKey(), j.GetFairnessKey()),
 		Queue: cmp.Or(t.GetQueue(), j.GetQueue()), ContentType: t.GetContentType(), ChildName: j.GetParent().GetName(),
 		Handler: valueOf(t.GetHeaders(), jobheader.Handler), Origin: valueOf(j.GetLabels(), jobtitle.OriginLabel),
+		Steps: jobtitle.StepNames(t.GetSteps()),
 	}
 }
 
@@ -97,7 +98,15 @@ func summarizeExecution(r fsm.Reader, e *storagev1.Execution) *carillonv1.JobSum
 	if j.GetIncarnation() != e.Incarnation {
 		j = nil
 	}
-	return jobtitle.Summarize(readDefinition(r, j, e, e.Template))
+	d := readDefinition(r, j, e, e.Template)
+	summary := jobtitle.Summarize(d)
+	if e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP || jobtitle.Of(summary, "") != "" {
+		return summary
+	}
+	if run, _, ok := fsm.Find(r, fsm.RunID(e)); ok { // only the run has the steps
+		d.Steps = jobtitle.StepNames(run.Template.GetSteps())
+	}
+	return jobtitle.Summarize(d)
 }
 
 // SummarizeExecution returns the summary of an execution's job, with the task or command that the execution itself has.

@@ -8,7 +8,8 @@ const maxPairs = 64;
 
 /** Throws a RangeError if the server would refuse a job. Without its payload limit, that is assumed to be the largest possible. */
 export function checkLimits(spec: JobSpec, maxPayloadBytes: number | undefined): void {
-  if (maxPayloadBytes !== undefined && !(Number.isInteger(maxPayloadBytes) && maxPayloadBytes >= 1 && maxPayloadBytes <= largestMaxPayload)) {
+  const limit = maxPayloadBytes ?? largestMaxPayload;
+  if (!Number.isInteger(limit) || limit < 1 || limit > largestMaxPayload) {
     throw new RangeError(`maxPayloadBytes: want a whole number from 1 to ${largestMaxPayload}, is ${maxPayloadBytes}`);
   }
   for (const field of ["id", "tenant", "queue"] as const) {

@@ -8,7 +8,8 @@ import { drizzle as drizzlePg } from "drizzle-orm/node-postgres";
 import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
 import { BaseSQLiteDatabase, SQLiteSyncDialect } from "drizzle-orm/sqlite-core";
 import knex, { type Knex } from "knex";
-import { CamelCasePlugin, CompiledQuery, Kysely, MysqlDialect, PostgresDialect, SqliteDialect, type Dialect, type Transaction } from "kysely";
+import { CamelCasePlugin, CompiledQuery, Kysely, MysqlDialect, PostgresDialect, SqliteDialect } from "kysely";
+import type { Dialect, Transaction } from "kysely";
 import * as kysely10 from "kysely-0.28.10";
 import Sqlite from "libsql";
 import { createPool } from "mysql2";
@@ -66,7 +67,8 @@ function withKnex(functions: Functions, config: Knex.Config): Orm {
 export function postgresqlOrms(connectionString: string): Orm[] {
   const db = drizzlePg(new pg.Pool({ connectionString, max }));
   const exec = (on: Pick<typeof db, "execute">) => (text: string) => on.execute(text).then(() => {});
-  const hiddenPool = () => new pg.Pool({ connectionString, max }).on("error", () => {}).on("connect", (client) => client.on("error", () => {}));
+  const hiddenPool = () =>
+    new pg.Pool({ connectionString, max }).on("error", () => {}).on("connect", (client) => client.on("error", () => {}));
   return [
     {
       name: "Drizzle",
@@ -146,6 +148,7 @@ function withAdapter(db: Knex): Orm {
 export function mysqlOrms(uri: string): Orm[] {
   const pool = createPool({ uri, connectionLimit: max });
   const db = drizzleMySql(pool);
+  const oldDialect = new kysely10.MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) as never });
   const exec = (on: Pick<typeof db, "execute">) => (text: string) => on.execute(text).then(() => {});
   return [
     {
@@ -157,7 +160,7 @@ export function mysqlOrms(uri: string): Orm[] {
       close: () => pool.promise().end(),
     },
     withKysely(mysql, new MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) })),
-    withKysely(mysql, new kysely10.MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) as never }) as unknown as Dialect, OldKysely),
+    withKysely(mysql, oldDialect as unknown as Dialect, OldKysely),
     withKnex(mysql, { client: "mysql2", connection: uri }),
   ];
 }

@@ -234,8 +234,10 @@ async function testOrms(t: TestContext, plain: Database, functions: Functions, o
   }
 }
 
+type Transact = (body: (tx: object) => Promise<unknown>) => Promise<unknown>;
+
 /** Enqueues at many points around a rollback: before it is sent, while it is in flight, and afterwards. */
-async function testRollbackRace(db: Database, api: typeof postgresql, transaction: (body: (tx: object) => Promise<unknown>) => Promise<unknown>) {
+async function testRollbackRace(db: Database, api: typeof postgresql, transaction: Transact) {
   const queue = `rolled-back-${randomUUID()}`;
   async function wait(turns: number, turn: () => unknown) {
     for (let i = 0; i < turns; i++) {
@@ -274,7 +276,8 @@ async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm
   await t.test("concurrent calls enqueue in one transaction", async () => {
     const queue = `concurrent-${randomUUID()}`;
     const enqueue = (tx: object) => api.enqueue(tx as SqlAdapter, { queue });
-    await orm.transaction((tx) => (orm.name.startsWith("synchronous") ? [tx, tx, tx].map(enqueue) : Promise.all([tx, tx, tx].map(enqueue))));
+    const isSync = orm.name.startsWith("synchronous");
+    await orm.transaction((tx) => (isSync ? [tx, tx, tx].map(enqueue) : Promise.all([tx, tx, tx].map(enqueue))));
     await eventually(async () => (await client.jobs.listJobs({ queue })).jobs.length === 3, () => "the jobs are relayed");
   });
 

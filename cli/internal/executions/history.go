@@ -59,7 +59,7 @@ func executionHistory(e *carillonv1.Execution, clock *cell.LocalColumn) (rows []
 			started, ended = cell.TimeOnDay(e.GetNominalTime(), e.GetStartTime()), cell.TimeOnDay(e.GetNominalTime(), e.GetFinishTime())
 			ran = cell.Between(e.GetStartTime(), e.GetFinishTime())
 		}
-		lives = slices.Insert(lives, 0, []string{"-", started, "-", ended, "-", "-", ran, cell.Error(e.GetError(), e.GetRedacted())})
+		lives = slices.Insert(lives, 0, []string{"-", started, "-", ended, "-", "-", ran, cell.Error(e.GetError(), hidesError(e))})
 	}
 	head := append(clock.Cells(e.GetNominalTime(), e.GetNominalLocal()), statename.Of(e.GetKind()), statename.Execution(e))
 	for _, life := range lives {

@@ -38,7 +38,8 @@ func showJournal(ctx context.Context, c *cmd.Call) error {
 
 func journalRow(entry *carillonv1.JournalEntry) []string {
 	added, value := entry.CreateTime, cell.Data(entry.Result)
-	if entry.Redacted {
+	isDone := entry.State == carillonv1.JournalState_JOURNAL_STATE_DONE
+	if entry.Redacted && isDone {
 		value = cell.Hidden
 	}
 	details := []string{entry.ChildJobId, statename.EntryDetail(entry), statename.StepPolicy(entry.Policy, cell.Rounded)}
@@ -47,7 +48,7 @@ func journalRow(entry *carillonv1.JournalEntry) []string {
 		cell.OrDash(entry.Name), statename.Of(entry.Kind), statename.EntryState(entry),
 		cell.OrDash(statename.EntryAttempts(entry)), cell.Duration(statename.EntryDuration(entry)),
 		cell.Time(added), cell.TimeOnDay(added, entry.FinishTime), cell.TimeOnDay(added, entry.Deadline),
-		cell.OrDash(strings.Join(details, "; ")), value, cell.Error(statename.EntryError(entry), entry.Redacted),
+		cell.OrDash(strings.Join(details, "; ")), value, cell.Error(statename.EntryError(entry), entry.Redacted && !isDone),
 	}
 }
 

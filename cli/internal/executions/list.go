@@ -55,7 +55,7 @@ func List(ctx context.Context, c *cmd.Call, name string, f *carillonv1.Execution
 	return cmd.ListNamed(c, name, all, header, runNames[*carillonv1.Execution](), func(e *carillonv1.Execution) []string {
 		return []string{
 			e.GetId(), e.GetQueue(), stateOf(e), cell.Time(timeOf(e)), attemptOf(e, "/"), cell.Duration(e.GetLateness()),
-			cell.OrDash(lastWorker(e)), runTime(e), errorCell(e, e.GetRedacted()),
+			cell.OrDash(lastWorker(e)), runTime(e), errorCell(e, hidesError(e)),
 		}
 	})
 }

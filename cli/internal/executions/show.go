@@ -208,6 +208,6 @@ func attemptCells(a *carillonv1.Attempt, e *carillonv1.Execution) []string {
 	return []string{
 		fmt.Sprint(a.GetNumber()), cell.TimeOnDay(nominal, a.GetStartTime()), cell.Duration(late), cell.TimeOnDay(nominal, a.GetEndTime()),
 		statename.Of(a.GetOutcome()), cell.OrDash(a.GetWorker()), cell.Between(a.GetStartTime(), a.GetEndTime()),
-		errorCell(a, e.GetRedacted()),
+		errorCell(a, e.GetRedacted() && hasFailed(a)),
 	}
 }

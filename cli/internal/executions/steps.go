@@ -70,7 +70,7 @@ func listSteps(ctx context.Context, c *cmd.Call) error {
 	err = cmd.ListNamed(c, "executions", all, header, values, func(e *carillonv1.Execution) []string {
 		return []string{
 			e.GetStep(), itemText(e), stateText(e), attemptOf(e, "/"), e.GetId(),
-			cell.OrDash(cell.Data(e.GetResult())), cell.Error(e.GetError(), e.GetRedacted()),
+			cell.OrDash(cell.Data(e.GetResult())), cell.Error(e.GetError(), hidesError(e)),
 		}
 	})
 	if err != nil {
@@ -109,7 +109,7 @@ func StepRows(res *carillonv1.ListStepsResponse) [][]string {
 			s.GetName(), statename.Of(s.GetState()), cell.OrDash(strings.Join(s.GetAfter(), ",")), s.GetQueue(),
 			fmt.Sprintf("%d/%d", s.GetSucceeded(), s.GetItems()), fmt.Sprint(s.GetActive()), fmt.Sprint(s.GetFailed()),
 			cell.TimeOnDay(run.GetNominalTime(), s.GetStartTime()), cell.TimeOnDay(run.GetNominalTime(), s.GetFinishTime()),
-			cell.Error(s.GetError(), run.GetRedacted()),
+			cell.Error(s.GetError(), run.GetRedacted() && s.GetFailed() > 0 && s.GetError() == ""),
 		})
 	}
 	return rows

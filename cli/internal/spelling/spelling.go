@@ -9,6 +9,9 @@ import (
 // maxEditDistance is the largest edit distance at which a known word is suggested for a typo.
 const maxEditDistance = 2
 
+// minAbbreviation is the least number of letters for which a longer word is suggested.
+const minAbbreviation = 3
+
 var removals = []string{"delete", "revoke", "cancel", "purge", "remove-node"}
 
 // Synonyms maps words that other programs use to this program's commands and flags. The first candidate that is valid in the
@@ -44,7 +47,7 @@ func DidYouMean(typed string, known []string) string {
 
 func question(meant string) string { return "; did you mean " + meant + "?" }
 
-// nearest returns the first of the known words that are closest to typed, or "" if none is close.
+// nearest returns the first of the known words that are closest to typed, or else the first that it abbreviates, or "".
 func nearest(typed string, known []string) string {
 	best, least := "", maxEditDistance+1
 	for _, word := range known {
@@ -52,7 +55,13 @@ func nearest(typed string, known []string) string {
 			best, least = word, n
 		}
 	}
-	return best
+	if best != "" || len(strings.TrimLeft(typed, "-")) < minAbbreviation {
+		return best
+	}
+	if i := slices.IndexFunc(known, func(word string) bool { return strings.HasPrefix(word, typed) }); i >= 0 {
+		return known[i]
+	}
+	return ""
 }
 
 // distance counts the insertions, deletions, replacements and swaps of adjacent bytes that turn a into b.

@@ -6,10 +6,10 @@ import (
 )
 
 func TestNearWordsAreAskedFor(t *testing.T) {
-	known := []string{"--queue", "--every", "--at", "list", "jobs"}
+	known := []string{"--queue", "--every", "--at", "list", "jobs", "executions"}
 	for typed, want := range map[string]string{
 		"--qeue": "--queue", "--queues": "--queue", "job": "jobs", "lst": "list", "ls": "list", "xy": "", "--zz": "", "--at2": "--at",
-		"anything": "",
+		"anything": "", "exec": "executions", "ex": "",
 	} {
 		if got := DidYouMean(typed, known); got != "" && want == "" || !strings.Contains(got, want) {
 			t.Errorf("%q is answered %q, want %q", typed, got, want)

@@ -21,8 +21,8 @@ type filter struct {
 	caller *Caller
 	// privileged counts the items whose protected fields go to an authenticated caller other than their producer.
 	privileged int
-	// redactPrivileged removes those fields instead, as RedactHeader does. The caller does not expect that, so error text
-	// without a redacted field of its own is reported in that of its job or execution.
+	// redactPrivileged removes those fields instead, as RedactHeader does. The caller does not expect that, so the error
+	// of a job's last run, which has no redacted field of its own, is reported in that of the job.
 	redactPrivileged bool
 }
 
@@ -88,8 +88,9 @@ func (f *filter) response(res proto.Message) error {
 			c.NoteQueue(e.Id, e.Queue)
 		}
 		res.LateAttempts = Keep(res.LateAttempts, func(late *carillonv1.LateAttempt) bool {
+			hasError := late.Error != ""
 			isVisible, isRedacted := f.run(late.ExecutionId, &late.Error)
-			if isRedacted && f.redactPrivileged {
+			if isRedacted && hasError {
 				for _, e := range res.Executions {
 					e.Redacted = e.Redacted || e.Id == late.ExecutionId
 				}
@@ -97,11 +98,13 @@ func (f *filter) response(res proto.Message) error {
 			return isVisible
 		})
 	case *carillonv1.ListOccurrencesResponse:
-		res.Occurrences = Keep(res.Occurrences, func(o *carillonv1.Occurrence) (isVisible bool) {
+		res.Occurrences = Keep(res.Occurrences, func(o *carillonv1.Occurrence) bool {
 			if o.ExecutionId == "" {
 				return true
 			}
-			isVisible, o.Redacted = f.run(o.ExecutionId, &o.Error)
+			hasError := o.Error != ""
+			isVisible, isRedacted := f.run(o.ExecutionId, &o.Error)
+			o.Redacted = isRedacted && hasError
 			return isVisible
 		})
 	case *carillonv1.GetQueueResponse:
@@ -230,7 +233,8 @@ func (f *filter) execution(e *carillonv1.Execution) bool {
 	hasError := e.Error != "" || slices.ContainsFunc(e.Attempts, func(a *carillonv1.Attempt) bool {
 		return a.Error != "" || a.ErrorType != "" || a.ErrorLocation != ""
 	})
-	if f.hides(e.Tenant, queue, hasError || len(e.Payload)+len(e.Progress)+len(e.Result)+len(e.ItemValue) > 0) {
+	hasContent := hasError || len(e.Payload)+len(e.Progress)+len(e.Result)+len(e.ItemValue) > 0
+	if hasContent && f.hides(e.Tenant, queue, true) {
 		e.Payload, e.Progress, e.Result, e.Error, e.ItemValue, e.Redacted = nil, nil, nil, "", "", true
 		e.ErrorType, e.ErrorLocation = "", ""
 		for _, attempt := range e.Attempts {
@@ -248,8 +252,8 @@ func (f *filter) steps(res *carillonv1.ListStepsResponse) error {
 	for _, s := range res.Steps {
 		if !f.caller.MayRead(run.Tenant, s.Queue) {
 			s.ExecutionId, s.Error = "", ""
-		} else if f.hides(run.Tenant, s.Queue, s.Error != "") {
-			s.Error, run.Redacted = "", run.Redacted || f.redactPrivileged
+		} else if s.Error != "" && f.hides(run.Tenant, s.Queue, true) {
+			s.Error, run.Redacted = "", true
 		}
 	}
 	return f.caller.requireRead(run.Tenant, run.Queue)
@@ -277,7 +281,7 @@ func (f *filter) failure(failure *carillonv1.Failure) bool {
 		return false
 	}
 	f.summaryAndTask(failure.Tenant, queue, failure.JobSummary, &failure.TaskName)
-	if f.hides(failure.Tenant, queue, cmp.Or(failure.Error, failure.ErrorType, failure.ErrorLocation, failure.ItemValue) != "") {
+	if cmp.Or(failure.Error, failure.ErrorType, failure.ErrorLocation, failure.ItemValue) != "" && f.hides(failure.Tenant, queue, true) {
 		failure.Error, failure.ErrorType, failure.ErrorLocation, failure.ItemValue, failure.Redacted = "", "", "", "", true
 	}
 	return true

@@ -39,7 +39,7 @@ func (f *filter) journal(entries []*carillonv1.JournalEntry) error {
 	hasData := func(e *carillonv1.JournalEntry) bool { return len(e.Result)+len(e.Error)+len(e.ErrorType) > 0 }
 	if f.hides(tenant, queue, slices.ContainsFunc(entries, hasData)) {
 		for _, e := range entries {
-			e.Result, e.Error, e.ErrorType, e.Redacted = nil, "", "", true
+			e.Result, e.Error, e.ErrorType, e.Redacted = nil, "", "", hasData(e)
 		}
 	}
 	return nil

@@ -16,7 +16,7 @@ const (
 
 // summary redacts the task and the command in a summary, which may be nil.
 func (f *filter) summary(tenant, queue string, s *v1.JobSummary) {
-	if s != nil && f.hidesOn(tenant, queue, s.Task != "" || s.Command != "", redactAudited) {
+	if (s.GetTask() != "" || s.GetCommand() != "") && f.hidesOn(tenant, queue, true, redactAudited) {
 		s.Task, s.Command, s.Redacted = "", "", true
 	}
 }

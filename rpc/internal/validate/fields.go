@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/userinput"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -115,7 +117,7 @@ func (v *Violations) Data(field string, raw []byte, text, jsonText *string) []by
 	if !utf8.ValidString(*jsonText) {
 		v.Add(field+"_json", "is not valid UTF-8")
 	} else if err := json.Compact(&compact, []byte(*jsonText)); err != nil {
-		v.Add(field+"_json", "is not valid JSON: %v", err)
+		v.Add(field+"_json", "is not valid JSON: %s", userinput.DescribeJSONError(err, []byte(*jsonText)))
 	}
 	return compact.Bytes()
 }
@@ -158,7 +160,7 @@ func (v *Violations) Pair(field string, kv *storagev1.KeyValue, maxKey, maxValue
 		inner.Add("", "is empty")
 	}
 	if inner.Text("", kv.Key, maxKey); len(inner.List) > 0 {
-		v.Add(field, "has key %q, which %s", kv.Key[:min(len(kv.Key), maxKey)], inner.List[0].Description)
+		v.Add(field, "has key %q, which %s", truncate.First([]byte(kv.Key), maxKey), inner.List[0].Description)
 		return
 	}
 	if inner.Text("", kv.Value, maxValue); len(inner.List) > 0 {

@@ -60,16 +60,21 @@ func (v *Violations) Name(field, s string) {
 		v.Add(field, "is required: 1 to %d characters of [A-Za-z0-9._:@+{}-]", limits.MaxIDBytes)
 		return
 	}
-	if len(s) > limits.MaxIDBytes {
-		v.Add(field, "has %d characters; at most %d are allowed", len(s), limits.MaxIDBytes)
-		return
-	}
 	for i := range len(s) {
 		if !IsNameByte(s[i]) {
-			v.Add(field, "has %q at position %d; allowed characters are [A-Za-z0-9._:@+{}-]", s[i:i+1], i)
+			v.Add(field, "has %q at position %d; allowed characters are [A-Za-z0-9._:@+{}-]", characterAt(s, i), i)
 			return
 		}
 	}
+	if len(s) > limits.MaxIDBytes {
+		v.Add(field, "has %d characters; at most %d are allowed", len(s), limits.MaxIDBytes)
+	}
+}
+
+// characterAt returns the character that begins at byte i, or only that byte if it is not UTF-8.
+func characterAt(s string, i int) string {
+	_, size := utf8.DecodeRuneInString(s[i:])
+	return s[i : i+size]
 }
 
 // OptionalName checks an id or a name that may be empty.
@@ -90,7 +95,7 @@ func (v *Violations) Printable(field, s string, limit int) {
 	}
 	for i := range len(s) {
 		if s[i] < 0x20 || s[i] > 0x7e {
-			v.Add(field, "has %q at position %d; only printable ASCII is allowed", s[i:i+1], i)
+			v.Add(field, "has %q at position %d; only printable ASCII is allowed", characterAt(s, i), i)
 			return
 		}
 	}

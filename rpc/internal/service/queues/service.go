@@ -31,8 +31,10 @@ type Service struct {
 	Shards shard.Source
 	Clock  backend.Clock
 	Claims *roster.ClaimsWaiting
-	Level  *propose.LevelGate
-	counts query.QueueCounter
+	// Workers returns the workers of every node.
+	Workers func(context.Context) []roster.Report
+	Level   *propose.LevelGate
+	counts  query.QueueCounter
 }
 
 func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRequest) (*carillonv1.CreateQueueResponse, error) {
@@ -91,7 +93,7 @@ func (s *Service) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest)
 	return &carillonv1.GetQueueResponse{Queue: queue}, nil
 }
 
-// getQueueWithCounts returns a queue that has settings or executions, with its backlog.
+// getQueueWithCounts returns a queue that has settings, work or workers, with its backlog.
 func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQueueRequest) (*carillonv1.GetQueueResponse, error) {
 	settings, settingsErr := s.Store.Queue(ctx, req.Name)
 	if settingsErr != nil && !propose.RefusedWith(settingsErr, fsm.NotFound) {
@@ -105,7 +107,7 @@ func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQue
 		return nil, err
 	case settingsErr == nil:
 		queue = s.queueOf(settings)
-	case slices.Contains(counts.InUse(true), req.Name):
+	case slices.Contains(counts.InUse(true), req.Name), s.isIdle(ctx, req.Name):
 	case counts.Incomplete():
 		return nil, apierror.NotFound("queue %q has no settings, and a partial count found no executions in it; count_all (--count-all) counts them all", req.Name)
 	default:
@@ -123,7 +125,7 @@ func (s *Service) getQueueWithCounts(ctx context.Context, req *carillonv1.GetQue
 	return &carillonv1.GetQueueResponse{Queue: queue}, nil
 }
 
-// ListQueues lists the queues that have settings, and those with ready, running, retrying or dead executions.
+// ListQueues lists the queues that have settings, and those with ready, running, retrying or dead executions, or with waiting workers.
 func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequest) (*carillonv1.ListQueuesResponse, error) {
 	page, err := settings.ParsePage("queues", req.PageSize, req.PageToken)
 	if err != nil {
@@ -150,7 +152,11 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range counts.InUse(req.AllStates) {
+	inUse := counts.InUse(req.AllStates)
+	if req.AllStates {
+		inUse = slices.Concat(inUse, s.awaitedQueues(ctx))
+	}
+	for _, name := range inUse {
 		if queues[name] == nil {
 			queues[name] = &carillonv1.Queue{Name: name}
 		}

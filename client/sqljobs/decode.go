@@ -28,7 +28,7 @@ func decodeJob(text []byte) (*client.JobSpec, error) {
 		return nil, errors.New("job is not valid UTF-8")
 	}
 	if err := json.Unmarshal(text, new(json.RawMessage)); err != nil {
-		return nil, fmt.Errorf("job is not valid JSON: %s", userinput.DescribeJSONError(err, text))
+		return nil, fmt.Errorf("job is not valid JSON: %w", err)
 	}
 	if bytes.TrimSpace(text)[0] != '{' {
 		return nil, errors.New("job must be a JSON object")

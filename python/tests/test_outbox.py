@@ -208,7 +208,7 @@ def test_mistakes_are_refused_before_the_insert(connection, app):
                 outbox.enqueue(connection, app.job("a", **{field: name}))
     with pytest.raises(ValueError, match="the relay sets it"):
         outbox.enqueue(connection, app.job("a", idempotency_key="k", create_before=datetime.now(timezone.utc)))
-    with pytest.raises(ValueError, match="4 MiB"):
+    with pytest.raises(ValueError, match="no server accepts"):
         outbox.enqueue(connection, app.job("a", "x" * (3 << 20)))
     with pytest.raises(TypeError, match=r"connection, not \w*Cursor"):
         outbox.enqueue(connection.cursor(), app.job("a"))

@@ -57,6 +57,7 @@ func (m *modelTest) interrupt(e *modelExecution) {
 		e.cleanup.interrupted, e.cleanup.order = names, m.next()
 		m.noteProgress(e)
 		m.reached["interruption"]++
+		m.settle() // the children that were started meanwhile are cancelled
 	}
 	expectEqual(m, "interrupted call", stored[0], e.cleanup.interrupted[0])
 }

@@ -82,6 +82,8 @@ func (m *modelTest) advance() {
 	}
 	// Those that a wake makes ready may have to wait for the next claim.
 	fired = slices.DeleteFunc(fired, func(e *modelExecution) bool { return e.state == "ready" && (e.run != nil || e.job.sequence != nil) })
+	// So does a cleanup that follows a timeout without a backoff.
+	fired = slices.DeleteFunc(fired, func(e *modelExecution) bool { return e.state == "ready" && e.cleanup != nil && e.lease.timedOut })
 	expectEqual(m, "leases", granted, min(wanted, len(fired)))
 }
 

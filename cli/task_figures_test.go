@@ -64,7 +64,10 @@ func TestTasksExplainAnEmptyResultAndBadInput(t *testing.T) {
 	s := startReal(t)
 	s.expect("", "tasks list", exit.OK, "No run has ended since")
 	s.expect("", "tasks get unknown", exit.OK, "no runs of this task were found")
-	for line, want := range map[string]string{"tasks list --window 8d": "from 1 minute to 7 days", "tasks list --limit 1001": "from 1 to 1,000"} {
+	for line, want := range map[string]string{
+		"tasks list --window 8d":  "from 1 minute to 7 days",
+		"tasks list --limit 1001": "from 1 to 1,000",
+	} {
 		if _, errs, code := s.run("", words(line)...); code == exit.OK || !strings.Contains(errs, want) {
 			t.Errorf("%s: exit %d, %s", line, code, errs)
 		}

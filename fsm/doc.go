@@ -21,7 +21,8 @@
 //
 // A recurring job has a timer of its own instead. Each time it fires, the job gets a new execution,
 // which continues at step 2, or a verdict, and its timer moves to the next occurrence (recurring).
-// The transitions of one entry are appended to the event log as one record (events).
+// The transitions of one entry are appended to the event log as one record (events). The leader derives the figures
+// per task from those records, and stores them with PutFigures (admin).
 //
 // # Sequences and workflows
 //

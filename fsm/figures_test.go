@@ -27,7 +27,8 @@ func nextFigures(r Reader, cursor string) *storagev1.Command {
 func (m *modelTest) putFigures() {
 	c := nextFigures(m.s, choose(m, "", "a", "b"))
 	put := c.PutFigures
-	if ReadMeta(m.s).Quarantine != nil || put.ToOffset == put.FromOffset || len(put.Cursor) > 0 && bytes.Equal(put.Cursor, put.PreviousCursor) {
+	keepsPosition := len(put.Cursor) > 0 && bytes.Equal(put.Cursor, put.PreviousCursor)
+	if ReadMeta(m.s).Quarantine != nil || put.ToOffset == put.FromOffset || keepsPosition {
 		return
 	}
 	m.must(c)

@@ -128,7 +128,8 @@ func TestTaskFiguresFollowTheCallersGrants(t *testing.T) {
 			t.Errorf("%s sees %q, want %q", caller, got, want)
 		}
 	}
-	if status, body := f.send(f.nodes[0], "reader", "GET /v1/task-figures/detail?tenant=beta&task=beta-mail", ""); status != http.StatusForbidden {
+	status, body := f.send(f.nodes[0], "reader", "GET /v1/task-figures/detail?tenant=beta&task=beta-mail", "")
+	if status != http.StatusForbidden {
 		t.Errorf("another tenant's task: %d %s", status, body)
 	}
 }

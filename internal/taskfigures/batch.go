@@ -186,7 +186,8 @@ func (c *counter) resolve(key cellKey, jobID string) *Cell {
 
 // takeCells removes all cells, and returns those after a cursor in order.
 func (c *counter) takeCells(cursor []byte) []*Cell {
-	cells := slices.DeleteFunc(slices.Collect(maps.Values(c.cells)), func(cell *Cell) bool { return bytes.Compare(cell.position, cursor) <= 0 })
+	cells := slices.Collect(maps.Values(c.cells))
+	cells = slices.DeleteFunc(cells, func(cell *Cell) bool { return bytes.Compare(cell.position, cursor) <= 0 })
 	slices.SortFunc(cells, func(a, b *Cell) int { return bytes.Compare(a.position, b.position) })
 	clear(c.cells)
 	return cells

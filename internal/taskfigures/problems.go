@@ -134,7 +134,8 @@ func compareRunTimes(recent, earlier *Sum) string {
 	case fewest == 0, now.count() < minSlowRuns && median < before.maxMS+minSlowerOnceMS:
 		return ""
 	// Few runs may all be slow by chance, so they are compared with the slow ones among the earlier runs.
-	case isSlower(median, before.quantile(0.95)), fewest >= enoughRuns && isSlower(median, before.quantile(0.5)) && median > before.quantile(0.75):
+	case isSlower(median, before.quantile(0.95)),
+		fewest >= enoughRuns && isSlower(median, before.quantile(0.5)) && median > before.quantile(0.75):
 		return fmt.Sprintf("p50 run time rose from %s to %s", brief(before.quantile(0.5)), brief(median))
 	case fewest >= enoughForP95 && isSlower(now.quantile(0.95), before.quantile(0.99)):
 		return fmt.Sprintf("p95 run time rose from %s to %s", brief(before.quantile(0.95)), brief(now.quantile(0.95)))

@@ -112,7 +112,8 @@ func noteNextSteps(c *cmd.Call, res *carillonv1.ListTaskFiguresResponse) error {
 	const maxDescribed = 5
 	tasks := res.GetTasks()
 	if len(tasks) == 0 {
-		return c.Print.Notef("No run has ended since %s. To look further back, use --window 24h or 7d.", cell.Time(res.GetPeriod().GetStartTime()))
+		since := cell.Time(res.GetPeriod().GetStartTime())
+		return c.Print.Notef("No run has ended since %s. To look further back, use --window 24h or 7d.", since)
 	}
 	for _, task := range tasks[:min(len(tasks), maxDescribed)] {
 		var summaries []string
@@ -157,7 +158,8 @@ func scopeFlags(c *cmd.Call, task *carillonv1.TaskFigures) (words []string) {
 
 func warnOfGaps(c *cmd.Call, period *carillonv1.TaskPeriod) {
 	for _, gap := range period.GetGaps() {
-		c.Print.Warnf("runs from %s to %s may be missing, because %s", cell.Time(gap.GetStartTime()), cell.Time(gap.GetEndTime()), gap.GetSummary())
+		c.Print.Warnf("runs from %s to %s may be missing, because %s",
+			cell.Time(gap.GetStartTime()), cell.Time(gap.GetEndTime()), gap.GetSummary())
 	}
 }
 

@@ -50,7 +50,9 @@ func (s *Service) GetTaskFigures(
 }
 
 // taskQuery validates the fields that both requests have, and limits the query to what the caller may read.
-func (s *Service) taskQuery(ctx context.Context, v *validate.Violations, tenant, queue string, window *durationpb.Duration) *taskfigures.Query {
+func (s *Service) taskQuery(
+	ctx context.Context, v *validate.Violations, tenant, queue string, window *durationpb.Duration,
+) *taskfigures.Query {
 	v.OptionalName("tenant", tenant)
 	v.OptionalName("queue", queue)
 	c := guard.CallerOf(ctx)

@@ -289,8 +289,8 @@ func TestEventsThatWereTrimmedBeforeTheyWereCountedAreReportedAsMissing(t *testi
 func TestAnUnavailableShardIsReportedAndDoesNotHideTheOthers(t *testing.T) {
 	s := newShard(t)
 	s.run(0, succeeded, s.job("a"))
-	s.Publish(shard.EvenMap(2, 1, 2))
-	s.expectRuns(s.query(time.Hour), map[string]uint64{"t/q/a": 1})
+	s.Publish(shard.EvenMap(2, 1, 2, 3, 5, 7))
+	s.beforeAndAfterCounting(func() { s.expectRuns(s.query(time.Hour), map[string]uint64{"t/q/a": 4}) })
 	s.expectGap(carillonv1.TaskGapReason_TASK_GAP_REASON_UNAVAILABLE, s.nowMS-hourMS, s.nowMS)
 	s.Publish(shard.EvenMap(3, 2))
 	if _, err := List(context.Background(), s, s.query(time.Hour), 1); err == nil {

@@ -19,7 +19,8 @@ const (
 	fatal     = storagev1.Outcome_OUTCOME_FAILED_FINAL
 )
 
-// testShard is a real state machine with a virtual clock. As a shard.Source it is shard 1, and any other shard is unavailable.
+// testShard is a real state machine with a virtual clock. As a shard.Source, every odd shard has its rows, and every even one is
+// unavailable.
 type testShard struct {
 	*shard.LiveMap
 	t       testing.TB
@@ -43,7 +44,7 @@ func newShardOn(t testing.TB, engine store.Engine, level uint32) *testShard {
 func (s *testShard) rows() fsm.Reader { return store.NewReader(s.engine, 1) }
 
 func (s *testShard) View(_ context.Context, id uint32, _ bool, fn func(fsm.Reader) error) error {
-	if id != 1 {
+	if id%2 == 0 {
 		return &shard.Unavailable{Reason: "no leader"}
 	}
 	return fn(s.rows())

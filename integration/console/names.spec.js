@@ -39,3 +39,11 @@ test("jobs are named and found by id, task, command and key", async ({ page, ope
   await open("search", { q: "shop:3" });
   await expect(page.getByRole("rowheader")).toHaveText([/web:manage-0123abc2\s+\/etc\/cron.d\/shop:3/]);
 });
+
+test("a workflow with a generated id is named after its steps", async ({ page, open, createJob }) => {
+  await createJob({ steps: [{ name: "extract" }, { name: "load", after: ["extract"] }] });
+  for (const name of ["jobs", "executions"]) {
+    await open(name);
+    await expect(page.getByRole("link", { name: "extract, load" }).first()).toBeVisible();
+  }
+});

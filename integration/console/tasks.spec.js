@@ -16,7 +16,7 @@ test("after a deploy, the overview leads to the slow task and to the failing lin
     await link("Tasks").click();
     await whenCounted(page, () => expect(page.getByRole("rowheader")).toHaveCount(4, NOW));
     await link("Overview").click();
-    await expect(attention).toContainText("Nothing needs attention");
+    await whenCounted(page, () => expect(attention).toContainText("Nothing needs attention", NOW));
     await checkPage("overview-healthy");
 
     await shop.run(6, { isDeployed: true });

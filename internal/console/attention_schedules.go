@@ -54,7 +54,7 @@ func activeSchedules(r *request) (jobs []*v1.Job, isComplete bool, err error) {
 		Tenant: r.tenant, State: v1.JobState_JOB_STATE_ACTIVE, Recurring: true, WithLastRun: true, WithSummary: true, PageSize: schedulesPerCall,
 	}
 	for calls, start := 1, time.Now(); ; calls++ {
-		res, err := callRedacted(r, r.api.Jobs.ListJobs, req)
+		res, err := callForNames(r, r.api.Jobs.ListJobs, req)
 		if err != nil {
 			return jobs, false, err
 		}

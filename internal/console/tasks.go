@@ -135,12 +135,18 @@ func checkTasks(r *request) (result checkResult) {
 			}
 		}
 		for _, gap := range res.Period.GetGaps() {
-			if gap.Reason == v1.TaskGapReason_TASK_GAP_REASON_UNAVAILABLE || gap.Reason == v1.TaskGapReason_TASK_GAP_REASON_TOO_MANY {
+			if hidesProblems(gap, r.now) {
 				result.Gap = "The check of tasks may lack runs because " + gap.Summary + "."
 			}
 		}
 	}
 	return result
+}
+
+// hidesProblems reports whether a gap is recent and long enough to hide a problem. Counting normally lags by a few seconds.
+func hidesProblems(gap *v1.TaskGap, now time.Time) bool {
+	start, end := gap.StartTime.AsTime(), gap.EndTime.AsTime()
+	return now.Sub(end) <= time.Minute && end.Sub(start) > time.Minute
 }
 
 // placeOfTask names a task's queue, and its tenant unless that is the current one.

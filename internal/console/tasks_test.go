@@ -28,6 +28,11 @@ func TestAMissingPeriodIsNamedAndShaded(t *testing.T) {
 	api.expect(t, "task?name=a", notice, `x="0" width="1" height="100" class="incomplete"`, `x="1" width="1" height="100">`)
 	api.expect(t, "tasks", notice)
 	api.expect(t, "", "may lack runs because a shard could not be read", "!"+allIsWell)
+
+	period.Gaps[0].EndTime = beforeNoon(time.Minute + time.Second)
+	api.expect(t, "", allIsWell)
+	period.Gaps[0].StartTime, period.Gaps[0].EndTime = beforeNoon(time.Minute), beforeNoon(0)
+	api.expect(t, "", allIsWell)
 }
 
 func TestSumsOfTasksHaveNoPageOfTheirOwn(t *testing.T) {

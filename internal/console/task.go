@@ -100,6 +100,7 @@ func taskCharts(r *request, res *v1.GetTaskFiguresResponse) []chart {
 			line("p50", "good", func(f *v1.RunFigures) float64 { return secondsOrNaN(of(f).GetP50()) }),
 		}}
 	}
+	formatPercentage := func(value float64) string { return formatShare(value / 100) }
 	charts := []chart{
 		{Title: "Runs", Summary: plural(total.Runs, "run") + ", in steps of " + formatDuration(step), IsBars: true, Series: []series{
 			line("Succeeded", "good", func(f *v1.RunFigures) float64 { return float64(f.Succeeded) }),
@@ -107,12 +108,12 @@ func taskCharts(r *request, res *v1.GetTaskFiguresResponse) []chart {
 			line("Timed out or lost", "warn", func(f *v1.RunFigures) float64 { return float64(f.TimedOut + f.Lost) }),
 			line("Cancelled or snoozed", "neutral", func(f *v1.RunFigures) float64 { return float64(f.Cancelled + f.Snoozed) }),
 		}},
-		{Title: "Failure rate", Summary: formatShare(total.FailureRate), Format: formatShare, Series: []series{
+		{Title: "Failure rate", Summary: formatShare(total.FailureRate), Format: formatPercentage, Series: []series{
 			line("Failed, timed out or lost", "bad", func(f *v1.RunFigures) float64 {
 				if f.Runs == f.Cancelled+f.Snoozed {
 					return math.NaN()
 				}
-				return f.FailureRate
+				return 100 * f.FailureRate
 			}),
 		}},
 		durations("Run time", (*v1.RunFigures).GetRunTime),

@@ -18,7 +18,7 @@ func TestAMissingPeriodIsNamedAndShaded(t *testing.T) {
 		Task: &v1.TaskFigures{Figures: figures}, Period: period, Step: durationpb.New(time.Minute),
 		Points: []*v1.TaskPoint{{Time: beforeNoon(2 * time.Minute)}, {Time: beforeNoon(time.Minute), Figures: figures}},
 	}
-	api.expect(t, "task?name=a", "1 run", "!may be missing")
+	api.expect(t, "task?name=a", "1 run", "!may be missing", "!200%")
 
 	period.Gaps = []*v1.TaskGap{{
 		StartTime: beforeNoon(time.Hour), EndTime: beforeNoon(time.Minute), Summary: "a shard could not be read",

@@ -42,6 +42,17 @@ async def decline_async(card: str) -> None:
 
 
 @app.task
+def log_in(password: str) -> None:
+    raise OSError("the directory is down")
+
+
+@app.task
+def succeed_when_stopped() -> None:
+    open("started", "w").close()
+    carillon.current().cancelled.wait()
+
+
+@app.task
 def recover() -> None:
     job = carillon.current()
     if job.attempt == 1:

@@ -136,6 +136,24 @@ def test_sentry_gets_one_event_for_each_final_failure(app, start_worker, collect
     assert len(collector.events) == 6
 
 
+@in_threads_and_processes
+def test_an_argument_that_sentry_filters_is_in_no_other_frame(app, start_worker, collector, mode):
+    worker = start_worker(SENTRY.format(address=collector.address, integrations=[]), mode)
+    finish(worker, [app.job("log_in", {"password": "hunter2"}, retry=ONE_ATTEMPT).enqueue()])
+    (event,) = collector.events
+    assert exception_of(event)[1]["vars"] == {"password": "[Filtered]"}
+    assert "hunter2" not in json.dumps(event)
+
+
+def test_a_success_is_kept_if_its_process_is_killed_while_it_exports_spans(app, start_worker, collector, tmp_path):
+    setup = OPENTELEMETRY.format(address=collector.address) + "import os\nprovider.force_flush = lambda _: os.kill(os.getpid(), 9)"
+    worker = start_worker(setup, "--processes=1", "--grace=0")
+    job = app.job("succeed_when_stopped").enqueue()
+    eventually((tmp_path / "started").exists)
+    worker.terminate()
+    assert (worker.wait(HANG), job.state()) == (0, "succeeded")
+
+
 def test_sentry_learns_of_a_process_that_has_crashed(app, start_worker, collector):
     worker = start_worker(SENTRY.format(address=collector.address, integrations=[]), "--processes=1")
     job = app.job("crash", retry=carillon.Retry(max_attempts=2, first_delay=0.01)).enqueue()
@@ -164,6 +182,10 @@ import telemetry_tasks
 @task
 def call(name, **arguments):
     getattr(telemetry_tasks, name)(**arguments)
+
+@task
+async def log_in(password):
+    telemetry_tasks.log_in(password)
 """
 SETTINGS = """
 INSTALLED_APPS = ["carillon.django", "shop"]
@@ -199,9 +221,11 @@ def test_sentry_may_be_set_up_in_either_file_of_django(app, python, tmp_path, qu
         ({"name": "recover"}, THREE_ATTEMPTS),
     ]
     jobs = app.enqueue_many(app.job("shop.tasks.call", arguments, retry=retry) for arguments, retry in calls)
+    jobs.append(app.job("shop.tasks.log_in", {"password": "hunter2"}, retry=ONE_ATTEMPT).enqueue())
     finish(worker, jobs)
 
-    assert [len(collector.events_of(job)) for job in jobs] == [1, 1, 1, 0, 0] and len(collector.events) == 3
+    assert [len(collector.events_of(job)) for job in jobs] == [1, 1, 1, 0, 0, 1] and len(collector.events) == 4
+    assert "hunter2" not in json.dumps(collector.events)
     (event,) = collector.events_of(jobs[0])
     kind, frame = exception_of(event)
     assert (kind, frame["function"], event["tags"]["visa"], event["release"]) == ("Declined", "decline", "yes", "v1")

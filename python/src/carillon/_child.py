@@ -134,6 +134,7 @@ class _Child:
             os._exit(0 if "succeeded" in outcome else 1)
         attempt, self._attempt = self._attempt, None
         if attempt and attempt.execution.reason:  # The process is killed next.
+            self._send(("flushing", outcome))  # The time to clean up may end first.
             flushing = threading.Thread(target=_flush, name="carillon-flush", daemon=True)
             flushing.start()
             flushing.join(_FLUSH_TIMEOUT)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import pickle
+import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -21,6 +22,8 @@ log = logging.getLogger("carillon.worker")
 _MECHANISM = {"type": "carillon", "handled": False}
 _SHARED_OPTIONS = ("include_local_variables", "include_source_context", "max_value_length", "max_breadcrumbs", "send_default_pii")
 """The options that apply while an event is prepared."""
+_CALLERS = re.compile(r"(carillon|asgiref|django\.tasks)(\.|$)")
+"""The modules that pass a job's arguments to its task."""
 
 
 def _sdk() -> Any:
@@ -111,9 +114,18 @@ def prepare(error: BaseException, task: str, may_retry: bool) -> Report | None:
         from sentry_sdk.utils import event_from_exception
 
         event, hint = event_from_exception(error, sdk.get_client().options, dict(_MECHANISM))
+        _remove_variables_of_callers(event)
         scope.add_event_processor(lambda processed, hint: report.event.update(processed))  # It returns None, which drops the event.
         sdk.capture_event({**event, "transaction": task}, hint)
     return report
+
+
+def _remove_variables_of_callers(event: Any) -> None:
+    """Sentry filters a variable by its name, such as password, and would miss the same value among a caller's arguments."""
+    for exception in event["exception"]["values"]:
+        for frame in exception.get("stacktrace", {}).get("frames", ()):
+            if _CALLERS.match(frame.get("module") or ""):
+                frame.pop("vars", None)
 
 
 class Reports:

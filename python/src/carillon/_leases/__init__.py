@@ -16,7 +16,7 @@ The processes exchange tuples, in which a number identifies an attempt:
                           ("killed", lease, failed) if a task's process has ended without an outcome
     from the worker:      ("config", Config), ("finish", number, outcome), ("alive",) after "stuck", ("pong",), ("stop",)
     to a task process:    ("setup", bytes, whether to measure memory), ("start", number, lease), ("interrupt", reason), ("suspend",)
-    from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory)
+    from a task process:  ("ready", memory), ("failed", why), ("finish", outcome, memory), ("flushing", outcome) before a slow "finish"
     and on to the worker: ("record", fields, was handled, Sentry has seen it), ("report", number, bytes), ("sentry", bytes), ("untraced",)
 
 Within the lease process, a runner also reports ("timeout", number) and ("fatal", error).

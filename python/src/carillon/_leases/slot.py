@@ -155,6 +155,8 @@ class Slot:
 
     def _receive(self, message: tuple[Any, ...]) -> None:
         match message:
+            case ("flushing", outcome):
+                self._outcome = outcome
             case ("finish", outcome, _) if self.state is State.INTERRUPTED:
                 self._outcome = outcome
                 self._process.kill()

@@ -3,7 +3,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Delivery } from "./delivery.js";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
-import { NeedsNewerServer, NeedsNewerWorker } from "./errors.js";
+import { CarillonError, isFinal, NeedsNewerServer, NeedsNewerWorker } from "./errors.js";
 import { NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 import { awaitedKey } from "./keys.js";
 import { locationOf, typeOf, withoutRetryAdvice } from "./origin.js";
@@ -181,6 +181,11 @@ function shortened(stack: string): string {
 export function messageOf(error: unknown): string {
   const message = (error as { message?: unknown } | null | undefined)?.message;
   return (typeof message === "string" && message) || (error instanceof Error ? "" : String(error));
+}
+
+/** Describes an error for the health probe, which anyone may read. One from the application's code may quote a secret. */
+export function publicText(error: unknown): string {
+  return error instanceof CarillonError && isFinal(error) ? error.message : `${typeOf(error)}; see the worker's log`;
 }
 
 /** An error, and what its causes add to it, as the server takes it: UTF-8, without NUL, not too long. */

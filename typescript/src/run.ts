@@ -14,7 +14,7 @@ import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js
 import { deliveryKey } from "./keys.js";
 import { LogSender } from "./log-sender.js";
 import { OutcomeLog } from "./outcome-log.js";
-import { errorText, released, succeeded, thrown, timedOut } from "./outcome.js";
+import { publicText, released, succeeded, thrown, timedOut } from "./outcome.js";
 import type { Platform } from "./platform.js";
 import { Reports } from "./reports.js";
 import { ResultWaits } from "./result-waits.js";
@@ -115,7 +115,7 @@ export class Run {
       await this.#worker.prepare?.(stop, this.#work.signal, this.#worker.config.logger);
       await this.#claims.run(this.#stopping.signal);
     } catch (error) {
-      this.#fatal = `the worker cannot claim jobs: ${errorText(error)}`;
+      this.#fatal = `the worker cannot claim jobs: ${publicText(error)}`;
       throw error;
     } finally {
       stop.removeEventListener("abort", wake);

@@ -6,7 +6,7 @@ import type { Execution } from "./execution.js";
 import { openPlatformKey, serveHealthKey, setupKey } from "./keys.js";
 import { adaptLogger } from "./logger.js";
 import { wrapped, type Middleware } from "./middleware.js";
-import { errorText } from "./outcome.js";
+import { publicText } from "./outcome.js";
 import { portablePlatform, type Logger, type Platform } from "./platform.js";
 import { whole, within } from "./range.js";
 import { tryMs } from "./retry.js";
@@ -136,7 +136,7 @@ export class Worker {
       await run.run(stop, hurry);
       ended = "the worker has stopped";
     } catch (error) {
-      ended = `the worker has failed: ${errorText(error)}`;
+      ended = `the worker has failed: ${publicText(error)}`;
       throw error;
     } finally {
       platform?.close();

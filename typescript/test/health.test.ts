@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import { rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import type { Worker as Thread } from "node:worker_threads";
 import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
@@ -13,6 +13,7 @@ import unruly from "./unruly.js";
 
 const server = await startVirtualServer();
 const healthAddress = "127.0.0.1:0";
+const failsWithSecret = 'throw new Error("the password hunter2 is refused");';
 
 /** Returns a queue whose workers have a client of their own. */
 function queueWith(t: TestContext, ...interceptors: Interceptor[]): Queue {
@@ -89,12 +90,20 @@ test("the probe fails while no process can be started", async (t) => {
   void q.work(isolate(module, { maxJobs: 1 }), { healthAddress });
   const url = await probeOf(q);
   await q.run("any");
-  rmSync(module);
+  writeFileSync(module, failsWithSecret);
   await q.reaches(await q.add("any"), "DEAD");
-  await expectProbe(url, 503, /cannot load .*tasks\.mjs/);
+  await expectProbe(url, 503, /^isolate cannot start a process or thread; see the worker's log\n$/);
   install();
   await q.run("any");
   await expectProbe(url, 200, /ok/);
+});
+
+test("the health of a worker that cannot load its module does not quote the module's error", async (t) => {
+  const module = `${new Queue(t, server).dir}/tasks.mjs`;
+  writeFileSync(module, failsWithSecret);
+  const worker = new Worker(server.client, { queues: ["mail"], logger: quiet }, isolate(module));
+  await assert.rejects(worker.run(new AbortController().signal), /hunter2/);
+  assert.equal(worker.healthProblem(), "the worker has failed: Error; see the worker's log");
 });
 
 test("the probe fails when the server refuses the worker, while its last handler still runs", async (t) => {

@@ -3,7 +3,6 @@ import { pathToFileURL } from "node:url";
 import type { Delivery } from "../delivery.js";
 import { Release, type Execution } from "../execution.js";
 import { deliveryKey } from "../keys.js";
-import { errorText } from "../outcome.js";
 import { whole, within } from "../range.js";
 import type { SentrySink } from "../sentry.js";
 import { maxTimerMs } from "../timeout.js";
@@ -129,7 +128,7 @@ class Pool {
       return child;
     } catch (error) {
       if (!signal.aborted && !(error instanceof Release)) {
-        reportStart(errorText(error));
+        reportStart("isolate cannot start a process or thread; see the worker's log"); // The error may quote a secret.
       }
       throw error;
     } finally {

@@ -86,6 +86,31 @@ func TestAGroupIdOfVersion040StillSelectsItsDeadLetters(t *testing.T) {
 	}
 }
 
+func TestAGroupWithoutALocationSelectsOnlyWhatItCounts(t *testing.T) {
+	s := newScene(t, 1)
+	s.failIn("mail", "order 1 not found", "", "", true)
+	s.failIn("bill", "order 2 not found", "KeyError", "bill.py:1", true)
+	s.failIn("bill", "order 3 not found", "KeyError", "bill.py:1", true)
+	located := "0/2 [bill] KeyError bill.py:1 order * not found"
+	g := s.expectGroups(&v1.ExecutionFilter{}, located, "0/1 [mail]   order * not found")[1]
+	purge := &v1.PurgeDeadLettersRequest{Group: &v1.DeadLetterGroupFilter{Id: g.Id}}
+	if task := must(s.PurgeDeadLetters(t.Context(), purge)).Task; task.DoneCount != g.Count {
+		t.Errorf("the group has %d dead letters, but its purge deleted %d", g.Count, task.DoneCount)
+	}
+	s.expectGroups(&v1.ExecutionFilter{}, located)
+}
+
+func TestAGroupCanBePurgedBeforeTheUpgradeIsComplete(t *testing.T) {
+	s := newScene(t, 1)
+	s.b.restartAtLevel1().apply(s.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.SelectionLevel - 1}})
+	s.failIn("mail", "order 1 not found", "KeyError", "mail.py:1", true)
+	g := s.expectGroups(&v1.ExecutionFilter{}, "0/1 [mail]   order * not found")[0]
+	purge := &v1.PurgeDeadLettersRequest{Group: &v1.DeadLetterGroupFilter{Id: g.Id}}
+	if task := must(s.PurgeDeadLetters(t.Context(), purge)).Task; task.DoneCount != 1 {
+		t.Errorf("the purge: %v", task)
+	}
+}
+
 func TestAFailedRunStaysInTheGroupOfItsStep(t *testing.T) {
 	s := newScene(t, 1)
 	s.startFanOut(3)

@@ -52,15 +52,15 @@ func newDeadTally(isByLocation bool) *deadTally {
 // add counts one failing execution. It copies the strings that it keeps, because they share memory with the execution's row.
 func (t *deadTally) add(e *storagev1.Execution, f fsm.Failure, redacted bool) {
 	t.count, t.lastMS = t.count+1, max(t.lastMS, f.AtMS)
-	firstMS := f.AtMS
+	firstMS, groupID := f.AtMS, f.PatternGroupID
 	if t.isByLocation {
-		firstMS = f.FirstMS()
+		firstMS, groupID = f.FirstMS(), f.GroupID
 	} else {
 		f.Type, f.Location = "", ""
 	}
 	key := deadGroupKey{reason: f.Reason}
 	if !redacted {
-		key.id = f.GroupID()
+		key.id = groupID()
 	}
 	g := t.group(key)
 	if g == nil {

@@ -117,10 +117,11 @@ func firstFailedItem(p *storagev1.StepProgress) uint32 {
 }
 
 // GroupID returns the id of the failure's group by location. If the worker reported only a type, the pattern takes the place of the
-// location, because a type such as Go's *errors.errorString says little. Without either, it is the group by reason and pattern.
+// location, because a type such as Go's *errors.errorString says little. Without either, the reason and the pattern decide. The id then
+// still differs from PatternGroupID, whose group also has the failures that have a location.
 func (f Failure) GroupID() string {
 	if f.Type == "" && f.Location == "" {
-		return f.patternGroupID()
+		return fmt.Sprintf("%016x", xxhash.Sum64String("no location\x00"+f.PatternGroupID()))
 	}
 	key := []string{"location", rows.TaskNameOf(f.Source).Name, f.Type, f.Location}
 	if f.Location == "" {
@@ -129,8 +130,8 @@ func (f Failure) GroupID() string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(strings.Join(key, "\x00")))
 }
 
-// patternGroupID returns the id of the failure's group by reason and error pattern.
-func (f Failure) patternGroupID() string { return DeadGroupID(f.Reason, ErrorPattern(f.Error)) }
+// PatternGroupID returns the id of the failure's group by reason and error pattern.
+func (f Failure) PatternGroupID() string { return DeadGroupID(f.Reason, ErrorPattern(f.Error)) }
 
 // FirstMS returns when the first stored attempt failed with the same type and location, or else with the same pattern.
 func (f Failure) FirstMS() int64 {
@@ -147,9 +148,7 @@ func (f Failure) FirstMS() int64 {
 }
 
 // hasGroup accepts the ids of both ways of grouping.
-func (f Failure) hasGroup(id string) bool {
-	return id == f.patternGroupID() || (f.Type != "" || f.Location != "") && id == f.GroupID()
-}
+func (f Failure) hasGroup(id string) bool { return id == f.GroupID() || id == f.PatternGroupID() }
 
 func isInGroup(r rows.Reader, e *storagev1.Execution, id string) bool {
 	f, ok := FailureOf(r, e)

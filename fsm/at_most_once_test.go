@@ -120,6 +120,31 @@ func TestARestoreThatRunsTheWorkHoldsAtMostOnceJobsForReview(t *testing.T) {
 	r.expectState(r.executionOf("later"), "waiting")
 }
 
+func TestARequeueThatARestoreContinuesLeavesAtMostOnceJobsAlone(t *testing.T) {
+	r, once := startOrder(t, atMostOnce)
+	r.endWith(once, &storagev1.Completion{Outcome: outcomes["failed"]})
+	r.createJob("ordinary", &storagev1.Schedule{}, nil)
+	r.endWith(r.leaseOnly(), &storagev1.Completion{Outcome: outcomes["failed"]})
+	start := func(id string) {
+		r.must(&storagev1.Command{StartTask: &storagev1.StartTask{Id: id, Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD}})
+	}
+	finish := func(id string) {
+		for !ReadTask(r.s, id).Finished {
+			r.must(&storagev1.Command{StepTask: &storagev1.StepTask{Id: id}})
+		}
+	}
+	start("before")
+	r.restore(bound.MinuteMS)
+	r.release(asRun, r.now, 2)
+	finish("before")
+	r.expectState(ExecutionID(once), "dead")
+	r.expectLeases("ordinary")
+
+	start("after")
+	finish("after")
+	r.expectLeases("order")
+}
+
 func TestAtMostOnceNeedsItsLevel(t *testing.T) {
 	r := durableShard{orderingShard{restoredShard{newRecorder(1, bound.AtMostOnceLevel-1), t}}}
 	for _, template := range []*storagev1.Template{

@@ -150,7 +150,13 @@ func (dl *Queue) selects(t *storagev1.Task, e *storagev1.Execution) bool {
 			ErrorContains: f.GetErrorContains(), Group: group, SequenceKey: dl.sequenceKeyOf(f),
 		}
 	}
-	return e.FinishedMs <= t.CreatedMs && filters.Selects(dl.Tx, s, e)
+	return e.FinishedMs <= t.CreatedMs && !dl.mayStartTwice(t, e) && filters.Selects(dl.Tx, s, e)
+}
+
+// mayStartTwice reports whether t is a requeue from a backup, and e is at-most-once work that it may have started in the old cluster.
+func (dl *Queue) mayStartTwice(t *storagev1.Task, e *storagev1.Execution) bool {
+	isRestored := t.CreatedMs < dl.Tx.Meta.Released.GetRestoredMs()
+	return isRestored && t.Kind == storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD && spec.UsesAtMostOnce(e.Template)
 }
 
 func (dl *Queue) count(t *storagev1.Task, item result.Item) {

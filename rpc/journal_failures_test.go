@@ -211,7 +211,9 @@ func TestAClusterAtLevel4RefusesFailuresAndIgnoresHints(t *testing.T) {
 }
 
 func TestAnInterruptionIsRecordedOnceAndItsMistakesAreNamed(t *testing.T) {
-	naming := func(n int) string { return `"interruption":{"names":["` + strings.Join(numberedTexts("%0128d", n), `","`) + `"]}` }
+	naming := func(n int) string {
+		return `"interruption":{"names":["` + strings.Join(numberedTexts("%0128d", n), `","`) + `"]}`
+	}
 	s := newJobScene(t, fsm.MaxLevel)
 	lease := s.claimOne(&carillonv1.JobSpec{CleanupTimeout: durationpb.New(time.Hour)})
 	shows(t, s.recordEntries(lease, naming(1))[0].Error.GetMessage(), "the journal has no cancellation")

@@ -146,6 +146,9 @@ func TestARequeueForgetsACancelledChild(t *testing.T) {
 	s.Advance(time.Minute)
 
 	s.prints("", "dead-letters requeue --forget nope "+id, exit.Precondition, `no entry "nope"`)
+	if _, errs, _ := s.run("", "dead-letters", "requeue", "--forget", "ship ", id); !strings.Contains(errs, `no entry "ship "`) {
+		t.Errorf("a name with a space at its end was not taken exactly: %s", errs)
+	}
 	s.must(words("dead-letters requeue --job order-42 --forget ship")...)
 	s.Work(client.WorkerConfig{Queues: []string{"post"}}, func(context.Context, *client.Execution) ([]byte, error) { return []byte("7"), nil })
 	s.Advance(time.Second)

@@ -84,8 +84,9 @@ func Command() *cmd.Command {
 				}),
 				Flags: selection.DeadLetterFlags(append(taskFlags,
 					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),
-					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").Sets("repeat_steps"),
-					flags.Strings("forget", "Remove the journal entry with this `NAME`, so that its durable step runs again").Sets("forget"),
+					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").
+						Exact().Sets("repeat_steps"),
+					flags.Strings("forget", "Remove the journal entry with this `NAME`, so that its durable step runs again").Exact().Sets("forget"),
 					flags.String("to-queue", "Move the executions to this `QUEUE`").DefaultText("their original queue").Sets("to_queue"),
 					flags.String("payload", "Replace the payload with this `TEXT`").AllowEmpty().Sets("payload"),
 					flags.String("payload-file", "Replace the payload with the contents of `FILE`, or - for standard input"),

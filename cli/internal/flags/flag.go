@@ -25,6 +25,7 @@ type Flag struct {
 	category, defaultText      string
 	aliases, variables, fields []string
 	required, allowEmpty       bool
+	isExact                    bool
 	read                       Reader
 	check                      func(*cli.Context) error // called if the flag is set
 }
@@ -111,6 +112,9 @@ func (f Flag) Required() Flag { f.required = true; return f }
 // tenant or server, or drop the identity that makes a retry safe.
 func (f Flag) AllowEmpty() Flag { f.allowEmpty = true; return f }
 
+// Exact keeps the white space around each value of a repeatable flag, for names that may begin or end with it.
+func (f Flag) Exact() Flag { f.isExact = true; return f }
+
 // Sets gives the paths of the request fields that the flag stands for, such as retry.max_delay. The server's errors about
 // them then name the flag, and Fill stores the flag's value in the first.
 func (f Flag) Sets(paths ...string) Flag { f.fields = paths; return f }
@@ -153,7 +157,9 @@ func (f Flag) build() cli.Flag {
 	case time.Duration:
 		return &cli.DurationFlag{Name: name, Aliases: f.aliases, Usage: help, Category: in, DefaultText: text, EnvVars: env, Required: need, Value: v}
 	case []string:
-		return &cli.StringSliceFlag{Name: name, Aliases: f.aliases, Usage: help, Category: in, DefaultText: text, EnvVars: env, Required: need}
+		return &cli.StringSliceFlag{
+			Name: name, Aliases: f.aliases, Usage: help, Category: in, DefaultText: text, EnvVars: env, Required: need, KeepSpace: f.isExact,
+		}
 	case []int:
 		return &cli.IntSliceFlag{Name: name, Aliases: f.aliases, Usage: help, Category: in, DefaultText: text, EnvVars: env, Required: need}
 	case []uint:

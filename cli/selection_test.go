@@ -97,8 +97,10 @@ func TestEveryFilterSelectsTheSameInEveryCommand(t *testing.T) {
 	cases := []struct{ flags, jobs string }{
 		{"--queue a", a}, {"--task task-a", a}, {"--handler task-b", b}, {"--label team=a", a}, {"--prefix a-", a},
 		{"--job a-dead", "a-dead"}, {"--job a-retry", "a-retry"}, {"--error-contains 'no a'", a}, {"--group GROUP", a},
-		{"--failing", a + " " + b}, {"--failing --before 30m", a}, {"--failing --since 30m", b}, {"--sequence-key b-dead", "b-dead"},
-		{"--sequence-key b-retry", "b-retry"}, {"--state dead", "a-dead b-dead"}, {"--state retrying --task task-b", "b-retry"},
+		{"--failing --kind schedule", a + " " + b},
+		{"--failing --before 30m", a}, {"--failing --since 30m", b}, {"--sequence-key b-dead", "b-dead"},
+		{"--sequence-key b-retry", "b-retry"}, {"--state dead --kind schedule", "a-dead b-dead"},
+		{"--state retrying --task task-b", "b-retry"},
 		{"--kind schedule --queue a", a}, {"--kind trigger", ""}, {"--suspended", ""}, {"--dead-reason failed --queue a", "a-dead"},
 		{"--dead-reason poisoned", ""}, {"--task task-a --queue b", ""},
 	}
@@ -173,6 +175,8 @@ func TestAFailureLeadsToItsLineAndItsGroup(t *testing.T) {
 	s.expectLines("executions list", `\S+~dead~\S+ mail ready .*`, `\S+~retry~\S+ mail cancelled .*`)
 	s.expectLines("dead-letters purge --reason poisoned --dry-run", "would be purged 0")
 	s.expect("", "executions cancel --failing=false", exit.Usage, "ID is missing")
+	s.expect("", "dead-letters purge --failing", exit.Usage, "add --all")
+	s.expect("", "dead-letters requeue --state dead", exit.Usage, "add --all")
 }
 
 func TestTablesBeginWithTheLatestRunAndJSONWithTheOldest(t *testing.T) {

@@ -205,6 +205,9 @@ func deadLetters(c *cmd.Call) ([]string, *carillonv1.ExecutionFilter, error) {
 		return c.Args().Slice(), nil, err
 	}
 	filter, err := selection.ReadDead(c)
+	if err == nil && selection.HasOnlyStates(filter) && !c.Bool("all") {
+		return nil, nil, c.Usagef("this filter selects every dead letter of the tenant; add --all to confirm that, or a filter such as --task")
+	}
 	return nil, filter, err
 }
 

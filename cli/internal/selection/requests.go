@@ -24,6 +24,9 @@ func hasOnly(f *v1.ExecutionFilter, names ...protoreflect.Name) bool {
 // IsEmpty reports whether f selects its whole tenant.
 func IsEmpty(f *v1.ExecutionFilter) bool { return hasOnly(f) }
 
+// HasOnlyStates reports whether f selects all executions of its tenant that are in its states.
+func HasOnlyStates(f *v1.ExecutionFilter) bool { return hasOnly(f, "state") }
+
 // deadFields are those that the older forms of the calls on dead letters have.
 var deadFields = []protoreflect.Name{"queue", "job_id", "state", "before", "error_contains", "dead_reason", "group", "sequence_key"}
 

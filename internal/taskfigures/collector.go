@@ -14,18 +14,25 @@ import (
 // maxReadSeries is how many series of each kind of name one call keeps apart.
 const maxReadSeries = 2000
 
-// segmentAges are the ages, in steps, at which the segments of a window begin. They are short near the present, where a change should be
-// noticed soon.
-var segmentAges = [...]int{0, 1, 2, 3, 5, 10, 20, 40}
+// maxDetailedSeries is how many of them get a segment for each step, which finds the time of a change exactly. The others have the
+// segments of coarseAges, to bound the memory of a call.
+const maxDetailedSeries = 200
+
+// coarseAges are short near the present, where a change should be noticed soon.
+var coarseAges = []int{0, 1, 2, 3, 5, 10, 20, 40}
 
 // history has the runs of one element of a response.
 type history struct {
 	Series
-	// segments are the parts of the window, the newest first, and then the period before it.
-	segments [len(segmentAges) + 1]Sum
+	// segments are the parts of the window, the newest first, and then the period before it. ages has the age, in steps, at which each
+	// part begins.
+	segments []Sum
+	ages     []int
 }
 
-func (h *history) window() []Sum { return h.segments[:len(segmentAges)] }
+func (h *history) window() []Sum { return h.segments[:len(h.ages)] }
+
+func (h *history) previous() *Sum { return &h.segments[len(h.ages)] }
 
 type gap struct{ fromMS, toMS int64 }
 
@@ -35,6 +42,8 @@ type collector struct {
 	period
 	// task is the name that Get asks for. It is empty for List, which needs neither points nor slowest.
 	task string
+	// everyAge lists the ages of all steps of the window.
+	everyAge []int
 
 	mu        sync.Mutex
 	histories map[Series]*history
@@ -48,6 +57,9 @@ func newCollector(q *Query, task string) *collector {
 	c := &collector{
 		query: q, period: periodOf(q), task: task,
 		histories: map[Series]*history{}, perKind: map[taskname.Kind]int{}, gaps: map[carillonv1.TaskGapReason]gap{},
+	}
+	for age := range c.steps() {
+		c.everyAge = append(c.everyAge, age)
 	}
 	if task != "" {
 		c.points = make([]Sum, c.steps())
@@ -104,7 +116,11 @@ func (c *collector) onlyHistory(s Series) *history {
 
 func (c *collector) ensure(key, s Series) *history {
 	if c.histories[key] == nil {
-		c.histories[key] = &history{Series: s}
+		ages := c.everyAge
+		if len(c.histories) >= maxDetailedSeries {
+			ages = coarseAges
+		}
+		c.histories[key] = &history{Series: s, segments: make([]Sum, len(ages)+1), ages: ages}
 	}
 	return c.histories[key]
 }
@@ -114,10 +130,10 @@ func (c *collector) add(h *history, atMS int64, row *storagev1.Figures) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if atMS < c.startMS {
-		return h.segments[len(segmentAges)].mergeRow(row)
+		return h.previous().mergeRow(row)
 	}
 	age := c.age(atMS)
-	next, _ := slices.BinarySearch(segmentAges[:], age+1)
+	next, _ := slices.BinarySearch(h.ages, age+1)
 	err := h.segments[next-1].mergeRow(row)
 	if c.task != "" {
 		err = errors.Join(err, c.points[len(c.points)-1-age].mergeRow(row), c.slowest.mergeRow(row, maxSlowest))
@@ -126,11 +142,11 @@ func (c *collector) add(h *history, atMS int64, row *storagev1.Figures) error {
 }
 
 // segmentStartMS returns when a segment of the window begins.
-func (c *collector) segmentStartMS(segment int) int64 {
-	if segment+1 == len(segmentAges) {
+func (c *collector) segmentStartMS(h *history, segment int) int64 {
+	if segment+1 == len(h.ages) {
 		return c.startMS
 	}
-	return max(roundDown(c.nowMS, c.stepMS)-int64(segmentAges[segment+1]-1)*c.stepMS, c.startMS)
+	return max(roundDown(c.nowMS, c.stepMS)-int64(h.ages[segment+1]-1)*c.stepMS, c.startMS)
 }
 
 // noteGap records that runs may be missing, as far as the period overlaps the window.

@@ -102,11 +102,11 @@ func compareFailureRates(recent, earlier *Sum) string {
 	return fmt.Sprintf("failure rate rose from %.0f%% to %.0f%%", 100*earlier.failureRate(), 100*recent.failureRate())
 }
 
-// isBeyondChance reports whether the recent failures are four standard deviations above those that the earlier rate predicts. That rate
-// gets one more failure, because a few successes do not show that it was 0.
+// isBeyondChance reports whether the recent failures are five standard deviations above those that the earlier rate predicts. The margin
+// is wide because many boundaries are tried. That rate gets one more failure, because a few successes do not show that it was 0.
 func isBeyondChance(recent, earlier *Sum) bool {
 	expected := float64(recent.decided()) * float64(earlier.failures()+1) / float64(earlier.decided()+1)
-	return float64(recent.failures()) >= expected+4*math.Sqrt(expected)
+	return float64(recent.failures()) >= expected+5*math.Sqrt(expected)
 }
 
 func hasHighFailureRate(part, _ *Sum) bool { return part.failureRate() >= failingRate }

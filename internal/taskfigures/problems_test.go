@@ -28,6 +28,8 @@ func TestProblemsAreChangesThatHaveNotEnded(t *testing.T) {
 		"slower by very little":       {[]phase{{30, 10, 0, time.Millisecond}, {5, 10, 0, 50 * time.Millisecond}}, nil},
 		"a deploy two minutes ago":    {[]phase{{100, 10, 0, quick}, {2, 0, 10, quick}}, []string{"failure rate rose from 0% to 100%"}},
 		"slower in a young cluster":   {[]phase{{1, 10, 0, quick}, {1, 10, 0, slow}}, []string{"p50 run time rose from 200ms to 2s"}},
+		"slower after a brief start":  {[]phase{{2, 10, 0, quick}, {14, 10, 0, slow}}, []string{"p50 run time rose from 200ms to 2s"}},
+		"a deploy 25 minutes ago":     {[]phase{{30, 10, 0, quick}, {25, 0, 10, quick}}, []string{"failure rate rose from 0% to 100%"}},
 		"slower for the whole window": {[]phase{{60, 5, 0, quick}, {61, 5, 0, slow}}, []string{"p50 run time rose from 200ms to 2s"}},
 		"a new task that fails":       {[]phase{{3, 1, 1, quick}}, []string{"3 of 6 runs failed"}},
 		"rolled back":                 {[]phase{{30, 10, 0, quick}, {20, 0, 10, slow}, {3, 10, 0, quick}}, nil},
@@ -76,8 +78,9 @@ func TestVaryingRunTimesAreRarelyMistakenForAChange(t *testing.T) {
 	for _, perMinute := range []int{1, 5, 50} {
 		mistaken := 0
 		for range tasks {
-			segments := make([]Sum, len(segmentAges)+1)
-			for i, minutes := range []int{1, 1, 1, 2, 5, 10, 20, 21, 60} {
+			lengths := append(slices.Repeat([]int{1}, 61), 60)
+			segments := make([]Sum, len(lengths))
+			for i, minutes := range lengths {
 				for range minutes * perMinute {
 					// A tenth of the runs take more than 3.6 times the median, and one in fifty fails.
 					ev := &storagev1.Event{Ended: succeeded, RunMs: int64(500 * math.Exp(rng.NormFloat64()))}

@@ -82,10 +82,11 @@ func describeSlowRun(run *storagev1.SlowRun) *carillonv1.SlowRun {
 }
 
 func (c *collector) describe(h *history) *carillonv1.TaskFigures {
-	window, previous := total(h.window()), &h.segments[len(segmentAges)]
+	window, previous := total(h.window()), h.previous()
 	task := &carillonv1.TaskFigures{
 		Name: h.Name, Kind: carillonv1.TaskNameKind(h.Kind), Tenant: h.Tenant, Queue: h.Queue,
-		Figures: window.figures(), Previous: previous.figures(), Problems: findProblems(h.segments[:], c.segmentStartMS),
+		Figures: window.figures(), Previous: previous.figures(),
+		Problems: findProblems(h.segments, func(segment int) int64 { return c.segmentStartMS(h, segment) }),
 	}
 	if lastMS := max(window.lastMS, previous.lastMS); lastMS != 0 {
 		task.LastRunTime = timeOf(lastMS)

@@ -2,9 +2,13 @@ package console
 
 import (
 	"fmt"
+	"io"
+	"net/http"
+	"path"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -28,6 +32,28 @@ func TestTheOverviewSaysThatAllIsWellOnlyIfEveryCheckRan(t *testing.T) {
 	}
 	cannedAPI{"ListJobs": &v1.ListJobsResponse{NextPageToken: "more"}}.expect(t, "", "too many jobs", "!"+allIsWell)
 	cannedAPI{"ListQueues": &v1.ListQueuesResponse{NextPageToken: "more"}}.expect(t, "", "queues were checked", "!"+allIsWell)
+}
+
+func TestATaskThatHasRecoveredInTheLastHourNeedsNoAttention(t *testing.T) {
+	for successes, want := range map[uint64]string{runsToClear - 1: "682 of 1092 runs failed", runsToClear: allIsWell} {
+		canned := apiAtNoon()
+		api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if path.Base(r.URL.Path) != "ListTaskFigures" {
+				canned.ServeHTTP(w, r)
+				return
+			}
+			var req v1.ListTaskFiguresRequest
+			if body, err := io.ReadAll(r.Body); err != nil || proto.Unmarshal(body, &req) != nil {
+				t.Errorf("cannot read the request: %v", err)
+			}
+			task := &v1.TaskFigures{Name: "mail.send", Figures: &v1.RunFigures{Succeeded: successes}}
+			if req.Window.AsDuration() > time.Hour {
+				task.Problems = []*v1.TaskProblem{{Kind: v1.TaskProblemKind_TASK_PROBLEM_KIND_FAILING, Summary: "682 of 1092 runs failed"}}
+			}
+			cannedAPI{"ListTaskFigures": &v1.ListTaskFiguresResponse{Tasks: []*v1.TaskFigures{task}}}.ServeHTTP(w, r)
+		})
+		expectPage(t, api, "", want)
+	}
 }
 
 func TestAScheduleNeedsAttentionIfItsLatestTimeWentWrong(t *testing.T) {

@@ -85,7 +85,7 @@ func filterFacts(r *request) []fact {
 	facts := []fact{{"Tenant", r.tenant}, {"Queue", cmp.Or(r.value("queue"), "Any")}}
 	for _, f := range executionFilters {
 		value := strings.Join(slices.DeleteFunc(slices.Clone(r.form[f.Name]), func(text string) bool { return text == "" }), ", ")
-		if value != "" && f.Name != "queue" && f.Name != "group" {
+		if value != "" && f.Name != "queue" {
 			facts = append(facts, fact{f.Label, value})
 		}
 	}

@@ -113,9 +113,10 @@ func tasksPage(r *request) error {
 }
 
 // checkTasks finds the tasks of all tenants that fail or have become slower. The last day covers those that run too rarely for an hour.
+// Its steps are too long to show a recent recovery, so it does not report the failures of a task that the hour has cleared.
 func checkTasks(r *request) (result checkResult) {
 	type problemKey struct{ tenant, queue, name, label string }
-	seen := map[problemKey]bool{}
+	seen, isCleared := map[problemKey]bool{}, map[problemKey]bool{}
 	for _, window := range taskWindows[:2] {
 		res, err := callForNames(r, r.api.Activity.ListTaskFigures, &v1.ListTaskFiguresRequest{
 			Window: durationpb.New(window.length), Limit: maxFindings,
@@ -126,6 +127,11 @@ func checkTasks(r *request) (result checkResult) {
 		}
 		result.IsWithheld = result.IsWithheld || r.areNamesWithheld(res.Tasks)
 		for _, task := range res.Tasks {
+			id := problemKey{tenant: task.Tenant, queue: task.Queue, name: task.Name}
+			if isCleared[id] {
+				task.Problems = slices.DeleteFunc(task.Problems, isAboutFailures)
+			}
+			isCleared[id] = task.Figures.GetSucceeded() >= runsToClear && !slices.ContainsFunc(task.Problems, isAboutFailures)
 			for _, found := range newTaskRow(r, task, window).Findings {
 				key := problemKey{task.Tenant, task.Queue, task.Name, found.Badge.Label}
 				if !seen[key] {
@@ -141,6 +147,13 @@ func checkTasks(r *request) (result checkResult) {
 		}
 	}
 	return result
+}
+
+// runsToClear is how many successful runs in the last hour, without a problem, show that a task's failures are over.
+const runsToClear = 20
+
+func isAboutFailures(p *v1.TaskProblem) bool {
+	return p.Kind != v1.TaskProblemKind_TASK_PROBLEM_KIND_SLOWER
 }
 
 // hidesProblems reports whether a gap is recent and long enough to hide a problem. Counting normally lags by a few seconds.

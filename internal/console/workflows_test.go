@@ -31,7 +31,12 @@ func (a cannedAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // expect checks that a page has each of the texts, and lacks those that begin with "!".
 func (a cannedAPI) expect(t *testing.T, address string, texts ...string) {
 	t.Helper()
-	h := New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), API: a})
+	expectPage(t, a, address, texts...)
+}
+
+func expectPage(t *testing.T, api http.Handler, address string, texts ...string) {
+	t.Helper()
+	h := New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), API: api})
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+address, nil))
 	for _, text := range texts {

@@ -27,6 +27,7 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 
 	r.outputs(fences(t, views, "Why did a job not run?", 2)[0].text, "queue-paused: Queue billing is paused", "carillon queues resume billing")
 	r.outputs(fences(t, views, "Queues", 1)[0].text, "mail")
+	r.types("carillon jobs create --id nightly-report --cron '0 2 * * *'")
 	for _, section := range []string{"Finding jobs and executions", "Workers", "Upcoming runs", "Upcoming load", "Recent failures", "Throughput"} {
 		r.types(fences(t, views, section, 1)[0].text)
 	}

@@ -221,7 +221,7 @@ func TestW11GoWorkerGetsTheSameLeasesAgain(t *testing.T) {
 	var lost atomic.Int32
 	n.lose = func(path string) bool { return path == "/carillon.v1.WorkerService/Claim" && lost.Add(1) <= 2 }
 	s.createMany(8, func(i int) *carillonv1.JobSpec {
-		return &carillonv1.JobSpec{Id: string(rune('a' + i)), Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}}
+		return &carillonv1.JobSpec{Id: string(rune('a' + i)), Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}}
 	})
 	began, release := make(chan struct{}, 8), make(chan struct{})
 	stop := goWorker(t, s.addr, client.WorkerConfig{Queues: []string{"default"}, Concurrency: 2, Prefetch: 6},

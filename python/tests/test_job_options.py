@@ -54,9 +54,9 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
 
 def test_no_field_is_sent_to_a_server_that_would_ignore_it():
     for path, revision in proto_fields("JobSpec"):
-        spec = {}
+        spec = {"isSet": True}
         for name in reversed(path):
-            spec = {name: spec}
+            spec = {name: [spec] if name == "steps" else spec}
         assert revision_needed(spec)[0] >= revision, path
 
 

@@ -81,7 +81,7 @@ func TestEveryFeatureOfCrontab5WorksOrIsReported(t *testing.T) {
 		"names":                   {text: "0 0 * feb-Apr sat,MON true", runs: "Feb 2 00:00, Feb 4 00:00"},
 		"Sunday as 0":             {text: "0 0 * * 6-0 true", runs: "Jan 5 00:00, Jan 6 00:00, Jan 12 00:00"},
 		"Sunday as 7":             {text: "0 0 * * 6-7 true", runs: "Jan 5 00:00, Jan 6 00:00, Jan 12 00:00"},
-		"either day field":        {text: "0 0 3 * 1 true", runs: "Jan 3 00:00, Jan 7 00:00"},
+		"either day field":        {text: "0 0 3 * 1 true", runs: "Jan 3 00:00, Jan 7 00:00", warns: "and also on every"},
 		"both day fields with *":  {text: "0 0 */2 * 1 true", runs: "Jan 7 00:00, Jan 21 00:00", warns: "both day fields"},
 		"a backward range":        {text: "0 23-1 * * * true", runs: "Jan 1 01:00, Jan 1 23:00", warns: "wraps around"},
 		"day 0":                   {text: "0 0 0 * * true", fails: "day of month"},

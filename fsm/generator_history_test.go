@@ -30,6 +30,18 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	r.hasJournals = true
 	r.play(n / 3)
 	r.forgetSettings()
+	r.retryByFilter()
+}
+
+// retryByFilter starts tasks that retry executions, and runs their first step at once. A random step seldom finds one still retrying.
+func (r *recorder) retryByFilter() {
+	for range 4 {
+		r.n++
+		start := r.retryTask()
+		r.entry(start)
+		r.entry(&storagev1.Command{StepTask: &storagev1.StepTask{Id: start.StartTask.Id}})
+		r.play(2)
+	}
 }
 
 // forgetSettings deletes a queue's settings, and removes all tombstones while other commands arrive.

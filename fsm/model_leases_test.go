@@ -250,6 +250,13 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 	expectEqual(m, "state after the report", state(m.expect(l.code, reportCommand(sent)).Items[0].State), e.view().state)
 }
 
+// isSameReport reports whether c repeats an earlier report. Unstarted is not part of a report's identity.
+func isSameReport(c, earlier *storagev1.Completion) bool {
+	c = c.CloneVT()
+	c.Unstarted = earlier.GetUnstarted()
+	return proto.Equal(c, earlier)
+}
+
 // lateReport reports with a token that is not valid, which never changes the execution.
 func (m *modelTest) lateReport() {
 	if len(m.leases) == 0 {
@@ -263,7 +270,7 @@ func (m *modelTest) lateReport() {
 		return
 	case isValid:
 		c.Fencing = other.fencing
-	case proto.Equal(c, l.report):
+	case isSameReport(c, l.report):
 		want = l.code
 	case l.report != nil:
 		want = AlreadyExists

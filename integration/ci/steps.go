@@ -66,7 +66,7 @@ var steps = []step{
 	{name: "Python SDK", command: "make test-python test-python-versions", lane: waiting,
 		covers: slices.Concat(binary, paths("python README.md docs/guides/python.md"))},
 	{name: "worker scenarios in all SDKs", command: "make test-sdks", lane: waiting,
-		covers: slices.Concat(server, commands("deadletters executions jobfiles retry tasks"), paths("integration/sdk python typescript"))},
+		covers: slices.Concat(server, commands("deadletters executions jobfiles retry selection tasks"), paths("integration/sdk python typescript"))},
 	{name: "examples", command: "make test-examples", lane: waiting,
 		covers: slices.Concat(server, jobCommands, paths("examples integration/examples python typescript"))},
 	{name: "outbox on PostgreSQL and MySQL", command: "make test-databases", lane: waiting,
@@ -82,7 +82,7 @@ var steps = []step{
 
 var (
 	releasedData = paths("integration/compat/testdata")
-	jobCommands  = commands("executions jobfiles jobs pauses retry schedules tasks")
+	jobCommands  = commands("executions jobfiles jobs pauses retry schedules selection tasks")
 )
 
 func paths(list string) []string { return strings.Fields(list) }

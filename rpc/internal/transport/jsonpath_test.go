@@ -61,7 +61,7 @@ func TestUnreadableJSONNamesTheField(t *testing.T) {
 		!strings.HasPrefix(text, "is 5; it must be a comma-separated list") {
 		t.Errorf("%s: field %q, %q", patch, field, text)
 	}
-	if field, text := decodeJSON([]byte(`{"all": true}`), &carillonv1.Released{}); field != "all" ||
+	if field, text := decodeJSON([]byte(`{"all": true}`), &carillonv1.WhoAmIRequest{}); field != "all" ||
 		text != "is an unknown field; this object has no fields" {
 		t.Errorf("field %q, %q", field, text)
 	}

@@ -23,6 +23,9 @@ async def use() -> None:
     assert_type(add.options(delay=1).enqueue(1, b=2).result(), int)
     assert_type(await (await send.enqueue_async("ada")).result_async(), list[str])
     assert_type(app.enqueue_many([add.job(1, 2)])[0].result(), int)
+    assert_type(app.client.enqueue(add.job(1, 2)).result(), int)
+    assert_type((await app.client.aio.enqueue_many([send.job("ada")]))[0].result(), list[str])
+    app.client.enqueue(add)  # type: ignore[arg-type]
     add.enqueue(1, "two")  # type: ignore[arg-type]
     add.job(1)  # type: ignore[call-arg]
     await send.options(priority=9).enqueue_async(to=1)  # type: ignore[arg-type]

@@ -7,7 +7,8 @@ import math
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from . import _background, _values, _waiting
 from ._connection import Connection
@@ -24,13 +25,27 @@ from .runs import WorkflowRun
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
-    from .app import Job
-
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 _RESULT_POLL = 30.0
 """The seconds that one request waits for a result, which is below the idle timeout of common proxies."""
+
+
+class _Job(Protocol[R_co]):
+    """A carillon.Job, as clients see it. The class itself is in the module app, which imports this one."""
+
+    @property
+    def spec(self) -> Message: ...
+    @property
+    def idempotency_key(self) -> str | None: ...
+    @property
+    def create_before(self) -> datetime | None: ...
+    @property
+    def result_type(self) -> Any: ...
+
+    def enqueue(self) -> JobHandle[R_co]:
+        """Clients do not call this. Type checkers infer the type of the result from it."""
 
 
 class AsyncClient:
@@ -54,7 +69,7 @@ class AsyncClient:
         if connection := self._carillon_connections.pop(os.getpid(), None):
             await _background.run_async(connection.close())
 
-    async def enqueue(self, job: Job[R]) -> JobHandle[R]:
+    async def enqueue(self, job: _Job[R]) -> JobHandle[R]:
         """Returns when the job is stored durably."""
         request = create_request(job.spec, job.idempotency_key, job.create_before)
         receipt = await self._carillon_run(
@@ -62,7 +77,7 @@ class AsyncClient:
         )
         return JobHandle(self, receipt, job.result_type)
 
-    async def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
+    async def enqueue_many(self, jobs: Iterable[_Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each.
 
         The jobs of a sequence are created in order. After one has failed, the later ones of its sequence fail too.
@@ -79,14 +94,14 @@ class AsyncClient:
             raise BatchError(results)
         return handles
 
-    async def schedule(self, id: str, job: Job[Any], **recurrence: Unpack[Recurrence]) -> None:
+    async def schedule(self, id: str, job: _Job[Any], **recurrence: Unpack[Recurrence]) -> None:
         """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
         spec = recurring_spec(job.spec, recurrence)
         request = {"id": id, "job": spec, "idempotencyKey": new_key()}
         await self._carillon_run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(spec)))
 
     async def sync_schedules(
-        self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int, tenant: str | None = None
+        self, name: str, schedules: Mapping[str, tuple[_Job[Any], Recurrence]], *, version: int, tenant: str | None = None
     ) -> bool:
         """Creates or updates a set's recurring jobs, which are keyed by id, and deletes those that it no longer declares.
 
@@ -165,17 +180,17 @@ class Client:
     def close(self) -> None:
         _background.run(self.aio.close())
 
-    def enqueue(self, job: Job[R]) -> JobHandle[R]:
+    def enqueue(self, job: _Job[R]) -> JobHandle[R]:
         return _background.run(self.aio.enqueue(job))
 
-    def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
+    def enqueue_many(self, jobs: Iterable[_Job[R]]) -> list[JobHandle[R]]:
         return _background.run(self.aio.enqueue_many(list(jobs)))  # A generator must run in its caller's thread.
 
-    def schedule(self, id: str, job: Job[Any], **recurrence: Unpack[Recurrence]) -> None:
+    def schedule(self, id: str, job: _Job[Any], **recurrence: Unpack[Recurrence]) -> None:
         _background.run(self.aio.schedule(id, job, **recurrence))
 
     def sync_schedules(
-        self, name: str, schedules: Mapping[str, tuple[Job[Any], Recurrence]], *, version: int, tenant: str | None = None
+        self, name: str, schedules: Mapping[str, tuple[_Job[Any], Recurrence]], *, version: int, tenant: str | None = None
     ) -> bool:
         return _background.run(self.aio.sync_schedules(name, schedules, version=version, tenant=tenant))
 

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from .client import JobHandle
+from typing import Any
 
 
 class CarillonError(Exception):
@@ -34,11 +31,11 @@ class CarillonError(Exception):
 class BatchError(Exception):
     """Some jobs of a batch have failed. The others were enqueued."""
 
-    def __init__(self, results: list[JobHandle[Any] | CarillonError]) -> None:
+    def __init__(self, results: list[Any | CarillonError]) -> None:
         failed = [(index, result) for index, result in enumerate(results) if isinstance(result, CarillonError)]
         super().__init__(f"{len(failed)} of {len(results)} jobs failed; the first is at index {failed[0][0]}: {failed[0][1]}")
         self.results = results
-        """A handle or an error for each job, in order."""
+        """A JobHandle or a CarillonError for each job, in order."""
 
 
 class JobFailed(Exception):

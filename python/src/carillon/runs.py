@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from typing import Any, Literal, Protocol, TypeVar
 
 from . import _background, _values
+from ._connection import Connection
 from ._results import result_of, state_of
 from ._wire import Message, new_key
 from .errors import CarillonError
 
-if TYPE_CHECKING:
-    from .client import AsyncClient
+_R = TypeVar("_R")
 
 StepState = Literal["pending", "running", "succeeded", "failed", "skipped", "cancelled"]
 
@@ -70,10 +70,18 @@ class StepItem(StepExecution):
         return _values.parse(base64.b64decode(self._execution.get("payload", "")), f"the value of step {self._name()}")
 
 
+class _Caller(Protocol):
+    """The methods of AsyncClient that a WorkflowRun uses."""
+
+    async def call(self, method: str, request: Message, *, idempotent: bool = False) -> Message: ...
+
+    async def _carillon_run(self, operation: Callable[[Connection], Awaitable[_R]]) -> _R: ...
+
+
 class WorkflowRun:
     """One run of a workflow. Get it from JobHandle.workflow_run or Client.workflow_run."""
 
-    def __init__(self, client: AsyncClient, id: str) -> None:
+    def __init__(self, client: _Caller, id: str) -> None:
         self.id = id
         self._client = client
 

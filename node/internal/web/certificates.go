@@ -1,6 +1,7 @@
 package web
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -30,11 +31,17 @@ type CertificateFiles struct{ Cert, Key, ClientCA string }
 type Certificates struct {
 	files  CertificateFiles
 	logger *slog.Logger
-	config atomic.Pointer[tls.Config]
+	config atomic.Pointer[tlsConfig]
 	// rejection is why the files on disk are not the ones in use, or nil.
 	rejection atomic.Pointer[error]
 	// seen is the result of the last read, and tried is the last one that was applied or rejected. Only Watch uses them.
 	seen, tried fileContents
+}
+
+// tlsConfig is a configuration, and the certificates in its ClientCAs, which a pool does not reveal.
+type tlsConfig struct {
+	*tls.Config
+	clientAuthorities []*x509.Certificate
 }
 
 // fileContents is the result of reading the files. It is comparable.
@@ -69,7 +76,7 @@ func (f CertificateFiles) read() (contents fileContents) {
 	return contents
 }
 
-func (f CertificateFiles) parse(contents fileContents) (*tls.Config, error) {
+func (f CertificateFiles) parse(contents fileContents) (*tlsConfig, error) {
 	if contents.readError != "" {
 		return nil, errors.New(contents.readError)
 	}
@@ -77,21 +84,39 @@ func (f CertificateFiles) parse(contents fileContents) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tls-cert: %s and %s are not a certificate and its key: %w", f.Cert, f.Key, err)
 	}
-	config := &tls.Config{
+	config := &tlsConfig{Config: &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}, NextProtos: []string{"h2", "http/1.1"},
 		// Without resumption, every connection is verified against the current authorities.
 		SessionTicketsDisabled: true,
+	}}
+	if f.ClientCA == "" {
+		return config, nil
 	}
-	if f.ClientCA != "" {
-		if config.ClientCAs, err = certs.ParsePool([]byte(contents.clientCA)); err != nil {
-			return nil, fmt.Errorf("tls-client-ca: %s: %w", f.ClientCA, err)
-		}
-		config.ClientAuth = tls.VerifyClientCertIfGiven
+	config.clientAuthorities, err = certs.Parse([]byte(contents.clientCA))
+	if err != nil {
+		return nil, fmt.Errorf("tls-client-ca: %s: %w", f.ClientCA, err)
+	}
+	config.ClientAuth, config.ClientCAs = tls.VerifyClientCertIfGiven, x509.NewCertPool()
+	for _, authority := range config.clientAuthorities {
+		config.ClientCAs.AddCert(authority)
 	}
 	return config, nil
 }
 
-// Watch reloads the files when they change, until ctx ends. Open connections are not affected.
+// stillTrusts reports whether a current authority is the root of one of a connection's verified chains. An authority that was only
+// renewed keeps its key.
+func (c *Certificates) stillTrusts(chains [][]*x509.Certificate) bool {
+	for _, authority := range c.config.Load().clientAuthorities {
+		for _, chain := range chains {
+			if bytes.Equal(chain[len(chain)-1].RawSubjectPublicKeyInfo, authority.RawSubjectPublicKeyInfo) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Watch reloads the files when they change, until ctx ends. Open connections stay, unless their client authority is removed.
 func (c *Certificates) Watch(ctx context.Context) error {
 	for loop.NextTick(ctx, reloadEvery) {
 		c.reload()

@@ -48,6 +48,7 @@ func (w *Server) Limit(l net.Listener, limit int) { w.listener = newLimitListene
 // UseTLS makes the server accept TLS. Unless allowPlain is set, plain HTTP then gets only the health checks.
 func (w *Server) UseTLS(certificates *Certificates, allowPlain bool) {
 	w.secure = func(l net.Listener, h http.Handler) (net.Listener, http.Handler) {
+		h = requireCurrentAuthority(h, certificates)
 		if !allowPlain {
 			h = requireTLS(h)
 		}
@@ -87,13 +88,17 @@ func (w *Server) serveStarting(rw http.ResponseWriter, r *http.Request) {
 	case "/readyz":
 		writeHealth(rw, []string{reason}, "")
 	default:
-		// The body has the form of a Connect or REST error. gRPC clients use only the HTTP status.
-		rw.Header().Set("Content-Type", "application/json")
-		rw.Header().Set("Retry-After", "1")
-		rw.WriteHeader(http.StatusServiceUnavailable)
-		// An error here only means that the client has disconnected.
-		_ = json.NewEncoder(rw).Encode(map[string]string{"code": "unavailable", "message": "the node is " + reason})
+		writeUnavailable(rw, "the node is "+reason)
 	}
+}
+
+// writeUnavailable responds in the form of a Connect or REST error. gRPC clients use only the HTTP status.
+func writeUnavailable(w http.ResponseWriter, message string) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Retry-After", "1")
+	w.WriteHeader(http.StatusServiceUnavailable)
+	// An error here only means that the client has disconnected.
+	_ = json.NewEncoder(w).Encode(map[string]string{"code": "unavailable", "message": message})
 }
 
 // Serve serves requests with handler, which must be w or wrap it, until ctx ends. It then gives the requests in progress up to

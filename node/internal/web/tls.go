@@ -59,7 +59,7 @@ func (l *tlsListener) identify(conn net.Conn) {
 	identified, isTLS, err := httpserver.SniffTLS(conn)
 	_ = conn.SetReadDeadline(time.Time{})
 	if isTLS {
-		identified = tls.Server(identified, l.certificates.config.Load())
+		identified = tls.Server(identified, l.certificates.config.Load().Config)
 	}
 	if !stop() || err != nil || !l.deliver(acceptResult{conn: identified}) {
 		trackIdle(conn, http.StateClosed)
@@ -92,6 +92,19 @@ func (l *tlsListener) Close() error {
 	err := l.Listener.Close()
 	l.goroutines.Wait()
 	return err
+}
+
+// requireCurrentAuthority ends a connection at its first request after the authority of its client certificate was removed. The error
+// is one that clients retry, because they may already have a new certificate for the next handshake.
+func requireCurrentAuthority(next http.Handler, certificates *Certificates) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 && !certificates.stillTrusts(r.TLS.VerifiedChains) {
+			w.Header().Set("Connection", "close")
+			writeUnavailable(w, "the authority of this connection's client certificate is no longer trusted; connect again with a new one")
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // requireTLS refuses requests in plain HTTP. It exempts the health checks, because many load balancers probe without TLS.

@@ -272,6 +272,31 @@ func TestChangedFilesAreReloadedUnlessUnusable(t *testing.T) {
 	expect("after the repair", first, false)
 }
 
+func TestAnOpenConnectionDoesNotOutliveItsClientAuthority(t *testing.T) {
+	for _, http2 := range []bool{false, true} {
+		old, successor := must(certs.NewAuthority()), must(certs.NewAuthority())
+		files := writeFiles(t.TempDir(), old, "server")
+		c := must(LoadCertificates(files, discard))
+		url := "https://" + servePort(t, c, false, 16, nil)
+		transport := &http.Transport{TLSClientConfig: presenting(must(must(old.Client(time.Hour, "worker")).TLS())), ForceAttemptHTTP2: http2}
+		defer transport.CloseIdleConnections()
+		expect := func(authorities, want string) {
+			t.Helper()
+			check(os.WriteFile(files.ClientCA, []byte(authorities), 0o600))
+			c.reload()
+			c.reload()
+			res := must((&http.Client{Transport: transport}).Get(url))
+			defer res.Body.Close()
+			if got := string(must(io.ReadAll(res.Body))); !strings.Contains(got, want) {
+				t.Errorf("HTTP/2 %t: got %q, want %q", http2, got, want)
+			}
+		}
+		expect(string(old.Cert), "worker")
+		expect(string(old.Cert)+string(successor.Cert), "worker")
+		expect(string(successor.Cert), "no longer trusted")
+	}
+}
+
 func TestCertificateIsAProblemNearItsExpiry(t *testing.T) {
 	dir := certs.Directory(t.TempDir())
 	// Certificates are backdated by an hour, so the second one is valid for ten.

@@ -36,10 +36,12 @@ type Authority struct {
 	signer crypto.Signer
 }
 
-// NewAuthority creates an authority that is valid for ten years.
+// NewAuthority creates an authority that is valid for ten years. Its name is unique, because some TLS libraries try only the first
+// authority with a matching name, and a file has two while one replaces the other.
 func NewAuthority() (*Authority, error) {
+	name := pkix.Name{CommonName: "Carillon API CA " + rand.Text()[:8]}
 	pair, err := issue(&x509.Certificate{
-		Subject: pkix.Name{CommonName: "Carillon API CA"}, KeyUsage: x509.KeyUsageCertSign, BasicConstraintsValid: true, IsCA: true,
+		Subject: name, KeyUsage: x509.KeyUsageCertSign, BasicConstraintsValid: true, IsCA: true,
 	}, authorityLifetime, nil, nil)
 	if err != nil {
 		return nil, err
@@ -65,6 +67,14 @@ func (a *Authority) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(a.cert)
 	return pool
+}
+
+// HasExpired reports whether the authority's lifetime has ended.
+func (a *Authority) HasExpired() bool { return time.Now().After(a.cert.NotAfter) }
+
+// HasSigned reports whether the authority has issued leaf.
+func (a *Authority) HasSigned(leaf *x509.Certificate) bool {
+	return leaf.CheckSignatureFrom(a.cert) == nil
 }
 
 // Server issues a server certificate for host names and IP addresses.

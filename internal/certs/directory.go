@@ -104,18 +104,28 @@ func (d Directory) CreateAuthority() error {
 }
 
 // Authority loads the directory's authority, and fails if that has expired.
-func (d Directory) Authority() (authority *Authority, err error) {
+func (d Directory) Authority() (*Authority, error) {
+	authority, err := d.AuthorityEvenIfExpired()
+	if err == nil && authority.HasExpired() {
+		return nil, d.unusable(errors.New("it has expired"))
+	}
+	return authority, err
+}
+
+// AuthorityEvenIfExpired loads the directory's authority.
+func (d Directory) AuthorityEvenIfExpired() (authority *Authority, err error) {
 	pair, err := ReadPair(d.paths("ca"))
 	if err == nil {
 		authority, err = LoadAuthority(pair)
 	}
-	if err == nil && time.Now().After(authority.cert.NotAfter) {
-		err = errors.New("it has expired")
-	}
 	if err != nil {
-		return nil, fmt.Errorf("load the authority in %s: %w (restore ca.pem and ca-key.pem, or use another directory)", d, err)
+		return nil, d.unusable(err)
 	}
 	return authority, nil
+}
+
+func (d Directory) unusable(err error) error {
+	return fmt.Errorf("load the authority in %s: %w (restore ca.pem and ca-key.pem, or use another directory)", d, err)
 }
 
 func (d Directory) save(base string, pair Pair, names []string) (Issued, error) {

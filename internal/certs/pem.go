@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -85,9 +86,8 @@ func ReadPair(certFile, keyFile string) (pair Pair, err error) {
 // TLS returns the pair in the form that package tls uses.
 func (p Pair) TLS() (tls.Certificate, error) { return tls.X509KeyPair(p.Cert, p.Key) }
 
-// ParsePool returns a pool of the certificates in text. It fails if there is none, or if one is invalid.
-func ParsePool(text []byte) (*x509.CertPool, error) {
-	pool, found := x509.NewCertPool(), false
+// Parse returns the certificates in text. It fails if there is none, or if one is invalid.
+func Parse(text []byte) (list []*x509.Certificate, err error) {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
@@ -96,11 +96,33 @@ func ParsePool(text []byte) (*x509.CertPool, error) {
 		if err != nil {
 			return nil, err
 		}
-		pool.AddCert(cert)
-		found = true
+		list = append(list, cert)
 	}
-	if !found {
+	if len(list) == 0 {
 		return nil, errors.New("it contains no certificate; use the authority's certificate, such as ca.pem")
 	}
+	return list, nil
+}
+
+// ParsePool is Parse with a pool as its result.
+func ParsePool(text []byte) (*x509.CertPool, error) {
+	list, err := Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	for _, cert := range list {
+		pool.AddCert(cert)
+	}
 	return pool, nil
+}
+
+// IsSignedByAny reports whether one of the authorities has issued the first certificate in chain. Both are in PEM.
+func IsSignedByAny(chain, authorities []byte) bool {
+	certificates, err := Parse(chain)
+	if err != nil {
+		return false
+	}
+	issuers, _ := Parse(authorities) // an unusable file has signed nothing
+	return slices.ContainsFunc(issuers, func(issuer *x509.Certificate) bool { return certificates[0].CheckSignatureFrom(issuer) == nil })
 }

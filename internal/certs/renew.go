@@ -13,15 +13,14 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/atomicfile"
 )
 
-// renewBefore is how long before its expiry EnsureServer renews a certificate.
-const renewBefore = 180 * 24 * time.Hour
-
 // EnsureServer makes certFile a certificate for hosts, and returns its expiry. It creates keyFile if that is missing, and never replaces
-// it. It keeps a suitable certificate that is not due for renewal, and any certificate from another authority.
-func (a *Authority) EnsureServer(certFile, keyFile string, hosts ...string) (expires time.Time, issued bool, err error) {
+// it. It keeps a suitable certificate that is valid for more than renewBefore, and any certificate from another authority.
+func (a *Authority) EnsureServer(
+	certFile, keyFile string, renewBefore time.Duration, hosts ...string,
+) (expires time.Time, issued bool, err error) {
 	if leaf, err := readLeaf(certFile, keyFile); err == nil {
 		lacksHost := slices.ContainsFunc(hosts, func(host string) bool { return leaf.VerifyHostname(host) != nil })
-		if leaf.CheckSignatureFrom(a.cert) != nil || !lacksHost && time.Until(leaf.NotAfter) > renewBefore {
+		if !a.HasSigned(leaf) || !lacksHost && time.Until(leaf.NotAfter) > renewBefore {
 			return leaf.NotAfter, false, nil
 		}
 	}

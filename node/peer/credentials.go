@@ -195,6 +195,9 @@ func (c *Credentials) serverConfig(protos ...string) *tls.Config {
 	}
 }
 
+// ClientConfig returns the TLS configuration for an HTTP/2 connection to a node.
+func (c *Credentials) ClientConfig() *tls.Config { return c.clientConfig(protoHTTP2) }
+
 func (c *Credentials) clientConfig(protos ...string) *tls.Config {
 	return &tls.Config{
 		MinVersion:                  tls.VersionTLS13,

@@ -26,7 +26,7 @@ func Command() *cmd.Command {
 		Examples: `# Check the health of the cluster.
 			carillon cluster status`,
 		Sections: []cmd.Section{
-			{Heading: "set up and inspect:", Names: "status init local"},
+			{Heading: "set up and inspect:", Names: "status init install local"},
 			{Heading: "maintain nodes:", Names: "drain undrain remove-node replace-store"},
 			{Heading: "manage shards:", Names: "transfer split auto-split"},
 			{Heading: "find and repair damage:", Names: "verify repair rescue"},
@@ -45,6 +45,7 @@ func Command() *cmd.Command {
 				Action: cmd.Remote(clusterStatus),
 			},
 			clusterinit.Command(),
+			clusterinit.InstallCommand(),
 			verifyCommand(),
 			rescueCommand(),
 			clusterLocalCommand(),

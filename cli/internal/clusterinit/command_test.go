@@ -22,9 +22,14 @@ const threeNodes = "--node n1=127.0.0.1:1 --node n2=localhost:2 --node n3=[::1]:
 // initialize runs the command on the directory prod, checks its exit code and a part of its messages, and returns its result.
 func initialize(t *testing.T, args string, code int, message string) string {
 	t.Helper()
+	return runLine(t, "init --dir prod "+args, code, message)
+}
+
+func runLine(t *testing.T, args string, code int, message string) string {
+	t.Helper()
 	var out, errs strings.Builder
-	app := cmd.NewApp(&cmd.Command{Name: "carillon", Subcommands: []*cmd.Command{Command()}}, "", nil)
-	got := cmd.Run(t.Context(), app, strings.Fields("carillon init --dir prod "+args), nil, &out, &errs)
+	app := cmd.NewApp(&cmd.Command{Name: "carillon", Subcommands: []*cmd.Command{Command(), InstallCommand()}}, "", nil)
+	got := cmd.Run(t.Context(), app, strings.Fields("carillon "+args), nil, &out, &errs)
 	if got != code || !strings.Contains(errs.String(), message) {
 		t.Errorf("%s: exit %d, want %d and %q:\n%s", args, got, code, message, &errs)
 	}
@@ -115,7 +120,10 @@ func TestLostOrDifferentKeysAreNeverReplaced(t *testing.T) {
 	}
 	write(t, "n1/data.key", "rotated")
 	want := readFiles(t)
-	initialize(t, "", exit.Failed, "n1/data.key differs")
+	initialize(t, "", exit.OK, "n1/data.key differs")
+	write(t, "n2/cluster-secret", "rotated")
+	want["n2/cluster-secret"] = "rotated"
+	initialize(t, "", exit.Failed, "n2/cluster-secret differs")
 	initialize(t, "--new-cluster-secret", exit.Failed, "n1 already has a secret")
 	initialize(t, "--dir prod/recovery-kit", exit.Failed, "is itself a recovery kit")
 	if !maps.Equal(readFiles(t), want) {

@@ -18,6 +18,9 @@ import (
 // marker ends the generated part of a configuration. The checksum of that part follows it, and reveals edits.
 const marker = "# Add this node's own settings below. 'carillon cluster init' maintains those above: "
 
+// draftSuffix ends the name of a configuration that has not replaced the one in use.
+const draftSuffix = ".new"
+
 // documentBoundary matches the lines that would start a second YAML document in the middle of a configuration.
 var documentBoundary = regexp.MustCompile(`(?m)^(---|\.\.\.|%YAML .*)[ \t\r]*(#.*)?$`)
 
@@ -47,6 +50,9 @@ func generatedSettings(m member, l layout, k *kit) (settings [][2]string) {
 	set("standby-region", l.StandbyRegion)
 	set("allowed-host", strings.Join(l.Hosts, ","))
 	set("cluster-secret-file", configfile.Dir+secretFile)
+	if k.trust.files()[additionalSecretFile] != nil {
+		set("additional-cluster-secret-file", configfile.Dir+additionalSecretFile)
+	}
 	set("tls-cert", configfile.Dir+certFile)
 	set("tls-key", configfile.Dir+certKeyFile)
 	set("admin-token-file", configfile.Dir+tokenFile)
@@ -75,28 +81,49 @@ func checksum(text string) string {
 	return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(strings.Join(strings.Fields(text), " "))))
 }
 
+// configText is the content of a node's configuration file.
+type configText struct {
+	// generated is above the marker, sum is the checksum in it, and own is below it.
+	generated, sum, own string
+}
+
+func parseConfig(text []byte) configText {
+	generated, rest, _ := strings.Cut(string(text), marker)
+	sum, own, _ := strings.Cut(rest, "\n")
+	return configText{generated: generated, sum: strings.TrimSpace(sum), own: own}
+}
+
+func (c configText) isEdited() bool { return c != configText{} && c.sum != checksum(c.generated) }
+
+func (c configText) text() []byte { return []byte(c.generated + marker + c.sum + "\n" + c.own) }
+
+// writeDraft writes a configuration that is not in use yet, and checks that its two parts fit together.
+func writeDraft(path string, c configText) error {
+	if err := atomicfile.Write(path, c.text(), 0o600); err != nil {
+		return err
+	}
+	if _, err := configfile.Read(path); err != nil {
+		return fmt.Errorf("%w; correct the kit's %s or the node's own settings, and run the command again", err, settingsFile)
+	}
+	return nil
+}
+
 // updateConfig replaces the generated part of the file at path. If that part was edited, it leaves the result beside the file instead.
 // It returns the path that it wrote, or "".
 func updateConfig(path, generated string) (written string, err error) {
-	old, err := usertext.ReadFile(path, maxFileBytes)
+	text, err := usertext.ReadFile(path, maxFileBytes)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
-	above, rest, _ := strings.Cut(string(old), marker)
-	sum, own, _ := strings.Cut(rest, "\n")
-	sum = strings.TrimSpace(sum)
-	edited := len(old) > 0 && sum != checksum(above)
-	if above == generated || edited && sum == checksum(generated) {
+	old := parseConfig(text)
+	if old.generated == generated || old.isEdited() && old.sum == checksum(generated) {
 		return "", nil
 	}
-	draft := path + ".new"
-	if err := atomicfile.Write(draft, []byte(generated+marker+checksum(generated)+"\n"+own), 0o600); err != nil {
+	draft := path + draftSuffix
+	if err := writeDraft(draft, configText{generated: generated, sum: checksum(generated), own: old.own}); err != nil {
 		return "", err
 	}
-	if _, err := configfile.Read(draft); err != nil {
-		return "", fmt.Errorf("%w; correct the kit's %s or the node's own settings, and run the command again", err, settingsFile)
-	}
-	if edited {
+	if old.isEdited() {
 		return draft, nil
 	}
 	return path, atomicfile.Rename(draft, path)

@@ -24,31 +24,32 @@ const (
 	kitDir   = "recovery-kit"
 	adminDir = "admin"
 
-	layoutFile       = "cluster.json"
-	settingsFile     = "settings.yaml"
-	readmeFile       = "README.md"
-	archiveKeyFile   = "archive.key"
-	secretFile       = "cluster-secret"
-	tokenFile        = "admin.token"
-	dataKeyFile      = "data.key"
-	authorityFile    = "ca.pem"
-	authorityKeyFile = "ca-key.pem"
-	certFile         = "server.pem"
-	certKeyFile      = "server-key.pem"
-	configFile       = "carillon.yaml"
-	contextsFile     = "contexts.json"
+	layoutFile           = "cluster.json"
+	settingsFile         = "settings.yaml"
+	readmeFile           = "README.md"
+	archiveKeyFile       = "archive.key"
+	secretFile           = "cluster-secret"
+	additionalSecretFile = "additional-cluster-secret"
+	tokenFile            = "admin.token"
+	dataKeyFile          = "data.key"
+	authorityFile        = "ca.pem"
+	authorityKeyFile     = "ca-key.pem"
+	certFile             = "server.pem"
+	certKeyFile          = "server-key.pem"
+	configFile           = "carillon.yaml"
+	contextsFile         = "contexts.json"
 
 	// maxFileBytes is the limit of a configuration file, which is the largest of these.
 	maxFileBytes = 256 << 10
 )
 
-// nodeFiles are the files of the kit that nodes always get.
-var nodeFiles = []string{authorityFile, secretFile, tokenFile, dataKeyFile}
+// nodeFiles are the files of the kit that nodes always get, apart from those of replacement.files.
+var nodeFiles = []string{tokenFile, dataKeyFile}
 
 // kit is the content of a recovery kit, apart from its layout.
 type kit struct {
-	dir       string
-	authority *certs.Authority
+	dir   string
+	trust replacement
 	// recipient is the archive's public key.
 	recipient string
 	// shared lists nodeFiles and the files that the settings name, and missing those of the latter that the kit lacks.
@@ -121,11 +122,7 @@ func saveLayout(path string, l layout) error {
 		return err
 	}
 	for name, content := range map[string][]byte{layoutFile: append(text, '\n'), readmeFile: readme(l)} {
-		file := filepath.Join(path, name)
-		if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, content) {
-			continue // the kit may be on a read-only medium
-		}
-		if err := atomicfile.Write(file, content, 0o600); err != nil {
+		if err := writeIfChanged(filepath.Join(path, name), content); err != nil {
 			return err
 		}
 	}
@@ -162,7 +159,7 @@ func createKit(dir string, l layout) error {
 // openKit reads the kit in dir.
 func openKit(ctx context.Context, dir string) (_ *kit, err error) {
 	k := &kit{dir: filepath.Join(dir, kitDir), shared: slices.Clone(nodeFiles), files: map[string][]byte{}}
-	if k.authority, err = certs.Directory(k.dir).Authority(); err != nil {
+	if k.trust, err = readReplacement(k.dir); err != nil {
 		return nil, err
 	}
 	keys, err := archive.LoadKeyFile(k.path(archiveKeyFile))
@@ -172,12 +169,14 @@ func openKit(ctx context.Context, dir string) (_ *kit, err error) {
 	if k.recipient = keys.PublicKey(); k.recipient == "" {
 		return nil, fmt.Errorf("the first key in %s must be an age identity, because the nodes get only its public key", k.path(archiveKeyFile))
 	}
-	for _, name := range append([]string{settingsFile}, nodeFiles...) {
-		if k.files[name], err = usertext.ReadFile(k.path(name), maxFileBytes); err != nil {
-			return nil, damagedKit(err)
-		}
-		if name != settingsFile && len(bytes.TrimSpace(k.files[name])) == 0 {
-			return nil, damagedKit(fmt.Errorf("%s is empty", k.path(name)))
+	k.files[settingsFile], err = usertext.ReadFile(k.path(settingsFile), maxFileBytes)
+	if err != nil {
+		return nil, damagedKit(err)
+	}
+	for _, name := range nodeFiles {
+		k.files[name], err = readRequired(k.path(name))
+		if err != nil {
+			return nil, err
 		}
 	}
 	return k, k.readSettings(ctx)
@@ -193,11 +192,15 @@ func (k *kit) retireClusterSecret() error {
 	}
 	err := fs.ErrExist
 	for n := 1; errors.Is(err, fs.ErrExist); n++ {
-		err = atomicfile.Create(k.path(fmt.Sprint(secretFile, ".old-", n)), k.files[secretFile], 0o600)
+		err = atomicfile.Create(k.path(fmt.Sprint(secretFile, ".old-", n)), k.trust.inUse().secret, 0o600)
 	}
 	if err != nil {
 		return err
 	}
-	k.files[secretFile] = newSecret()
-	return atomicfile.Write(k.path(secretFile), k.files[secretFile], 0o600)
+	// During a replacement the old cluster's nodes have both secrets.
+	k.trust.old.secret, k.trust.new.secret = newSecret(), newSecret()
+	if k.trust.step == stepNone {
+		k.trust.new = k.trust.old
+	}
+	return atomicfile.Write(k.path(secretFile), k.trust.inUse().secret, 0o600)
 }

@@ -86,8 +86,8 @@ func (m member) listen() string {
 
 func named(name string) func(member) bool { return func(m member) bool { return m.Name == name } }
 
-// withFlags returns the layout with the changes of a command line.
-func (l layout) withFlags(c *cli.Context) (_ layout, err error) {
+// withFlags returns the layout with the changes of a command line. It calls findHome only if a new node's region depends on the result.
+func (l layout) withFlags(c *cli.Context, findHome func() (string, error)) (_ layout, err error) {
 	l.Nodes, l.Standbys = slices.Clone(l.Nodes), slices.Clone(l.Standbys)
 	for _, name := range c.StringSlice("remove") {
 		if !slices.ContainsFunc(l.members(), named(name)) {
@@ -97,6 +97,7 @@ func (l layout) withFlags(c *cli.Context) (_ layout, err error) {
 	}
 	if len(l.Standbys) == 0 {
 		l.StandbyRegion = ""
+		findHome = func() (string, error) { return l.Region, nil }
 	}
 	for flag, region := range map[string]string{"region": l.Region, "standby-region": l.StandbyRegion} {
 		if region != "" && c.IsSet(flag) && c.String(flag) != region {
@@ -115,11 +116,21 @@ func (l layout) withFlags(c *cli.Context) (_ layout, err error) {
 		l.Archive.UseRole = c.Bool("archive-s3-use-role")
 	}
 	l.Hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(l.Hosts, c.StringSlice("host")))))
-	if l.Nodes, err = mergeMembers(l.Nodes, c.StringSlice("node")); err != nil {
-		return l, fmt.Errorf("--node: %w", err)
-	}
-	if l.Standbys, err = mergeMembers(l.Standbys, c.StringSlice("standby")); err != nil {
-		return l, fmt.Errorf("--standby: %w", err)
+	given := map[string]bool{}
+	for _, flag := range []string{"node", "standby"} {
+		for _, text := range c.StringSlice(flag) {
+			m, region, err := parseMember(text)
+			if err == nil && given[m.Name] {
+				err = fmt.Errorf("%s is given twice", m.Name)
+			}
+			if err == nil {
+				err = l.put(m, region, flag == "node", findHome)
+			}
+			if err != nil {
+				return l, fmt.Errorf("--%s: %w", flag, err)
+			}
+			given[m.Name] = true
+		}
 	}
 	if l.Archive, err = l.Archive.checked(); err != nil {
 		return l, err
@@ -127,24 +138,56 @@ func (l layout) withFlags(c *cli.Context) (_ layout, err error) {
 	return l, l.check()
 }
 
-// mergeMembers adds the nodes in texts to list, or changes those that it has.
-func mergeMembers(list []member, texts []string) ([]member, error) {
-	given := map[string]bool{}
-	for _, text := range texts {
-		peer, option, hasOption := strings.Cut(text, ",")
-		name, address, hasName := strings.Cut(strings.TrimSpace(peer), "=")
-		zone, hasZone := strings.CutPrefix(strings.TrimSpace(option), "zone=")
-		switch i := slices.IndexFunc(list, named(name)); {
-		case !hasName || hasOption && (!hasZone || zone == "" || strings.Contains(zone, ",")):
-			return nil, fmt.Errorf("%q is not NAME=HOST:PORT[,zone=ZONE]; repeat the flag for each node", text)
-		case given[name]:
-			return nil, fmt.Errorf("%s is given twice", name)
-		case i < 0:
-			list = append(list, member{name, address, zone})
-		default:
-			list[i] = member{name, address, cmp.Or(zone, list[i].Zone)}
+// parseMember parses the value of --node or --standby.
+func parseMember(text string) (m member, region string, err error) {
+	parts := strings.Split(text, ",")
+	var isValid bool
+	m.Name, m.Address, isValid = strings.Cut(strings.TrimSpace(parts[0]), "=")
+	options := map[string]*string{"zone": &m.Zone, "region": &region}
+	for _, part := range parts[1:] {
+		key, value, _ := strings.Cut(strings.TrimSpace(part), "=")
+		field := options[key]
+		if field == nil || *field != "" || value == "" {
+			isValid = false
+			break
 		}
-		given[name] = true
+		*field = value
 	}
-	return list, nil
+	if !isValid {
+		return m, "", fmt.Errorf("%q is not NAME=HOST:PORT[,zone=ZONE][,region=REGION]; repeat the flag for each node", text)
+	}
+	return m, region, nil
+}
+
+// put changes a node, which stays in its region, or adds one. Without a region, a new node goes to the current home if inHome is set,
+// and otherwise to the other region.
+func (l *layout) put(m member, region string, inHome bool, findHome func() (string, error)) error {
+	for _, list := range [][]member{l.Nodes, l.Standbys} {
+		i := slices.IndexFunc(list, named(m.Name))
+		if i < 0 {
+			continue
+		}
+		if region != "" && region != l.regionOf(list[i]) {
+			return fmt.Errorf("%s is not in %s, and a node cannot change its region; remove it, and add an empty one", m.Name, region)
+		}
+		list[i] = member{m.Name, m.Address, cmp.Or(m.Zone, list[i].Zone)}
+		return nil
+	}
+	inFirstHome := region == l.Region
+	switch {
+	case region == "":
+		home, err := findHome()
+		if err != nil {
+			return err
+		}
+		inFirstHome = inHome == (home == l.Region)
+	case region != l.Region && region != l.StandbyRegion:
+		return fmt.Errorf("%s: the region %s is neither --region nor --standby-region", m.Name, region)
+	}
+	if inFirstHome {
+		l.Nodes = append(l.Nodes, m)
+	} else {
+		l.Standbys = append(l.Standbys, m)
+	}
+	return nil
 }

@@ -54,6 +54,7 @@ Make sure that no old node can start again, or jobs will fire in both clusters.%
 5. Repeat recent revocations of tokens. Replace the offline copies of this kit, which has a new cluster secret.
 
 ## If the cluster is still running
-To get lost files back or renew the certificates, run step 1 without --new-cluster-secret.
+To get lost files back, run step 1 without --new-cluster-secret. Give it --renew-certificates instead to renew the certificates, or
+--replace-authority trust if this kit has leaked. It prints what to do next.
 `, note, first, asUser, output.ShellWords(source...), output.ShellWords(cmp.Or(l.Data, first+"/data")), files, start)
 }

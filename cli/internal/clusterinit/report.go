@@ -24,6 +24,8 @@ type report struct {
 	Contexts    string       `json:"contextsFile"`
 	RecoveryKit string       `json:"recoveryKit"`
 	ArchiveTo   string       `json:"archiveTo,omitempty"`
+	// AuthorityStep is the last step of --replace-authority, while a replacement is in progress.
+	AuthorityStep string `json:"authorityStep,omitempty"`
 }
 
 type nodeReport struct {
@@ -47,7 +49,14 @@ func (r report) tables() [][][]string {
 			n.Name, n.Address, cell.OrDash(n.Region), cell.OrDash(n.Zone), filepath.Dir(n.Config), n.Expires.Format(time.DateOnly), cell.OrDash(written),
 		})
 	}
-	return [][][]string{nodes, {{"admin context", r.Contexts}, {"recovery kit", r.RecoveryKit}, {"archive", cell.OrDash(r.ArchiveTo)}}}
+	summary := [][]string{{"admin context", r.Contexts}, {"recovery kit", r.RecoveryKit}, {"archive", cell.OrDash(r.ArchiveTo)}}
+	if r.AuthorityStep != "" {
+		summary = append(summary, []string{"replacing the authority", r.AuthorityStep})
+	}
+	if len(r.Nodes) == 0 {
+		return [][][]string{summary}
+	}
+	return [][][]string{nodes, summary}
 }
 
 // explain prints what the operator has to know and do next.
@@ -65,10 +74,10 @@ func (r report) explain(print output.Notices, before, after layout) error {
 	if err != nil {
 		return err
 	}
-	steps := []string{"Copy each node's directory to its machine, keeping the files' modes."}
+	steps := []string{"Copy each new node's directory to its machine, keeping the files' modes."}
 	start := "carillon serve --config " + output.ShellWords(filepath.Join(filepath.Dir(r.RecoveryKit), "NODE", configFile))
 	if after.Data == unitDataDir {
-		steps[0] = "Copy each node's directory to its machine, and there: sudo install -o carillon -m 600 NODE/* " + unitConfigDir
+		steps[0] = "Copy each new node's directory to its machine, and there: sudo install -o carillon -m 600 NODE/* " + unitConfigDir
 		start = "sudo systemctl enable --now carillon"
 	}
 	if after.Archive.isS3() && !after.Archive.UseRole {
@@ -81,7 +90,8 @@ func (r report) explain(print output.Notices, before, after layout) error {
 		}
 	}
 	if before.exists() {
-		steps = append(steps, "Restart running nodes, one at a time, if settings other than peers have changed. They reload certificates themselves.")
+		steps = append(steps, updateStep(after),
+			"Restart running nodes, one at a time, if settings other than peers have changed. They reload certificates themselves.")
 	}
 	if before.exists() && after.StandbyRegion != "" && before.StandbyRegion != after.StandbyRegion {
 		steps = append(steps, "If the cluster is running: carillon region set --home "+after.Region+" --standby "+after.StandbyRegion)
@@ -89,10 +99,23 @@ func (r report) explain(print output.Notices, before, after layout) error {
 	steps = append(steps, "Start every new node: "+start,
 		"Check the cluster: export "+connection.ConfigVariable+"="+output.ShellWords(contexts)+"; carillon cluster status",
 		"Move "+output.Escape(r.RecoveryKit)+" to offline storage. You need it to renew certificates, add nodes or read an archive.")
+	return printSteps(print, steps...)
+}
+
+// updateStep tells the operator how to update the nodes that already have files.
+func updateStep(l layout) string {
+	command := "carillon cluster install --from NODE --to DIRECTORY"
+	if l.Data == unitDataDir {
+		command = "sudo carillon cluster install --from NODE --to " + unitConfigDir
+	}
+	return "Copy each existing node's directory to its machine, and there: " + command
+}
+
+func printSteps(print output.Notices, steps ...string) error {
 	text := "\nNext steps:\n"
 	for i, step := range steps {
 		text += fmt.Sprintf("  %d. %s\n", i+1, step)
 	}
-	_, err = fmt.Fprint(print.Err, text)
+	_, err := fmt.Fprint(print.Err, text)
 	return err
 }

@@ -94,7 +94,9 @@ func (k *kit) loadNamedFile(name string) error {
 	switch {
 	case strings.EqualFold(name, archiveKeyFile) || strings.EqualFold(name, authorityKeyFile):
 		return fmt.Errorf("%s must stay offline, so the nodes cannot have it", name)
-	case name == certFile || name == certKeyFile || slices.Contains(k.shared, name) || slices.Contains(k.missing, name):
+	case name == certFile || name == certKeyFile || k.trust.files()[name] != nil:
+		return nil
+	case slices.Contains(k.shared, name) || slices.Contains(k.missing, name):
 		return nil
 	case name != filepath.Base(name):
 		return fmt.Errorf("%s must be directly in %s, because a node's directory is installed without subdirectories", name, configfile.Dir)

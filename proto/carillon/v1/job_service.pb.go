@@ -96,7 +96,13 @@ type CreateJobRequest struct {
 	// or replaced: the request fails with failed_precondition and a FieldViolation for "create_before". Receipts of requests
 	// with an idempotency key are kept for at least 24 hours, so a deadline within 24 hours of the first try makes retries
 	// safe however late they are. It may differ between tries. Default: no deadline.
-	CreateBefore  *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=create_before,json=createBefore,proto3" json:"create_before,omitempty"`
+	CreateBefore *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=create_before,json=createBefore,proto3" json:"create_before,omitempty"`
+	// Once the job is stored, wait this long for it to end: at most 60 s. The wait is authorized and limited as a call of
+	// WaitJob. It may differ between tries, so repeating the request continues the wait. Only for a one-shot job, and not in a
+	// batch. Default: no wait.
+	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
+	// With wait: the form in which to return the result. Default: bytes.
+	PayloadFormat PayloadFormat `protobuf:"varint,5,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -152,7 +158,22 @@ func (x *CreateJobRequest) GetCreateBefore() *timestamppb.Timestamp {
 	return nil
 }
 
-// CreateJobResponse is the job's receipt: the fields of JobReceipt, with the same names and numbers.
+func (x *CreateJobRequest) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
+func (x *CreateJobRequest) GetPayloadFormat() PayloadFormat {
+	if x != nil {
+		return x.PayloadFormat
+	}
+	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
+}
+
+// CreateJobResponse is the job's receipt: the fields of JobReceipt, with the same names and numbers. If the request has a wait,
+// its outcome follows. Unlike the receipt, that can differ between tries.
 type CreateJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The job's id, whether given, derived or generated.
@@ -175,7 +196,13 @@ type CreateJobResponse struct {
 	// What a create with a unique or debounce key did. Unspecified for other creates.
 	Outcome CreateOutcome `protobuf:"varint,9,opt,name=outcome,proto3,enum=carillon.v1.CreateOutcome" json:"outcome,omitempty"`
 	// Warnings about the request; see Warning.
-	Warnings      []*Warning `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []*Warning `protobuf:"bytes,10,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// Whether the execution is in a final state. If it is not, call WaitJob or repeat the request. Unset without wait.
+	Finished *bool `protobuf:"varint,20,opt,name=finished,proto3,oneof" json:"finished,omitempty"`
+	// The execution at the end of the wait, with its result or error. Unset if the job is paused or the wait failed.
+	Execution *Execution `protobuf:"bytes,21,opt,name=execution,proto3" json:"execution,omitempty"`
+	// Why the wait failed. The job was created nevertheless.
+	WaitError     *ItemError `protobuf:"bytes,22,opt,name=wait_error,json=waitError,proto3" json:"wait_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +303,27 @@ func (x *CreateJobResponse) GetOutcome() CreateOutcome {
 func (x *CreateJobResponse) GetWarnings() []*Warning {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *CreateJobResponse) GetFinished() bool {
+	if x != nil && x.Finished != nil {
+		return *x.Finished
+	}
+	return false
+}
+
+func (x *CreateJobResponse) GetExecution() *Execution {
+	if x != nil {
+		return x.Execution
+	}
+	return nil
+}
+
+func (x *CreateJobResponse) GetWaitError() *ItemError {
+	if x != nil {
+		return x.WaitError
 	}
 	return nil
 }
@@ -2658,11 +2706,13 @@ var File_carillon_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x01\n" +
+	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
 	"\x10CreateJobRequest\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.carillon.v1.JobSpecR\x03job\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12G\n" +
-	"\rcreate_before\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\fcreateBefore\"\xaf\x03\n" +
+	"\rcreate_before\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\fcreateBefore\x125\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x04wait\x12I\n" +
+	"\x0epayload_format\x18\x05 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\x06ڙ*\x02\b\x05R\rpayloadFormat\"\xca\x04\n" +
 	"\x11CreateJobResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12 \n" +
@@ -2676,7 +2726,12 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\rfires_per_day\x18\b \x01(\rR\vfiresPerDay\x124\n" +
 	"\aoutcome\x18\t \x01(\x0e2\x1a.carillon.v1.CreateOutcomeR\aoutcome\x120\n" +
 	"\bwarnings\x18\n" +
-	" \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x99\x01\n" +
+	" \x03(\v2\x14.carillon.v1.WarningR\bwarnings\x12\x1f\n" +
+	"\bfinished\x18\x14 \x01(\bH\x00R\bfinished\x88\x01\x01\x124\n" +
+	"\texecution\x18\x15 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\x125\n" +
+	"\n" +
+	"wait_error\x18\x16 \x01(\v2\x16.carillon.v1.ItemErrorR\twaitErrorB\v\n" +
+	"\t_finished\"\x99\x01\n" +
 	"\x16BatchCreateJobsRequest\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.carillon.v1.CreateJobRequestR\x05items\x12\x1d\n" +
 	"\n" +
@@ -2941,20 +2996,20 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 	(*CancelBackfillResponse)(nil),  // 32: carillon.v1.CancelBackfillResponse
 	(*JobSpec)(nil),                 // 33: carillon.v1.JobSpec
 	(*timestamppb.Timestamp)(nil),   // 34: google.protobuf.Timestamp
-	(*FireTime)(nil),                // 35: carillon.v1.FireTime
-	(CreateOutcome)(0),              // 36: carillon.v1.CreateOutcome
-	(*Warning)(nil),                 // 37: carillon.v1.Warning
-	(*JobReceipt)(nil),              // 38: carillon.v1.JobReceipt
-	(*ItemError)(nil),               // 39: carillon.v1.ItemError
-	(*durationpb.Duration)(nil),     // 40: google.protobuf.Duration
-	(PayloadFormat)(0),              // 41: carillon.v1.PayloadFormat
-	(*Job)(nil),                     // 42: carillon.v1.Job
-	(JobState)(0),                   // 43: carillon.v1.JobState
-	(*JobPatch)(nil),                // 44: carillon.v1.JobPatch
-	(*fieldmaskpb.FieldMask)(nil),   // 45: google.protobuf.FieldMask
-	(CatchUp)(0),                    // 46: carillon.v1.CatchUp
-	(*ExecutionFilter)(nil),         // 47: carillon.v1.ExecutionFilter
-	(*Execution)(nil),               // 48: carillon.v1.Execution
+	(*durationpb.Duration)(nil),     // 35: google.protobuf.Duration
+	(PayloadFormat)(0),              // 36: carillon.v1.PayloadFormat
+	(*FireTime)(nil),                // 37: carillon.v1.FireTime
+	(CreateOutcome)(0),              // 38: carillon.v1.CreateOutcome
+	(*Warning)(nil),                 // 39: carillon.v1.Warning
+	(*Execution)(nil),               // 40: carillon.v1.Execution
+	(*ItemError)(nil),               // 41: carillon.v1.ItemError
+	(*JobReceipt)(nil),              // 42: carillon.v1.JobReceipt
+	(*Job)(nil),                     // 43: carillon.v1.Job
+	(JobState)(0),                   // 44: carillon.v1.JobState
+	(*JobPatch)(nil),                // 45: carillon.v1.JobPatch
+	(*fieldmaskpb.FieldMask)(nil),   // 46: google.protobuf.FieldMask
+	(CatchUp)(0),                    // 47: carillon.v1.CatchUp
+	(*ExecutionFilter)(nil),         // 48: carillon.v1.ExecutionFilter
 	(*RangeVerdict)(nil),            // 49: carillon.v1.RangeVerdict
 	(*LateAttempt)(nil),             // 50: carillon.v1.LateAttempt
 	(*Occurrence)(nil),              // 51: carillon.v1.Occurrence
@@ -2964,92 +3019,96 @@ var file_carillon_v1_job_service_proto_goTypes = []any{
 var file_carillon_v1_job_service_proto_depIdxs = []int32{
 	33, // 0: carillon.v1.CreateJobRequest.job:type_name -> carillon.v1.JobSpec
 	34, // 1: carillon.v1.CreateJobRequest.create_before:type_name -> google.protobuf.Timestamp
-	34, // 2: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
-	34, // 3: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
-	35, // 4: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
-	36, // 5: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
-	37, // 6: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
-	1,  // 7: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
-	5,  // 8: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
-	38, // 9: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
-	39, // 10: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
-	37, // 11: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
-	40, // 12: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
-	41, // 13: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
-	42, // 14: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
-	43, // 15: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
-	40, // 16: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
-	42, // 17: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
-	34, // 18: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 19: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
-	44, // 20: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
-	45, // 21: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
-	42, // 22: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
-	33, // 23: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
-	42, // 24: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
-	0,  // 25: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
-	37, // 26: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
-	34, // 27: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
-	46, // 28: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	42, // 29: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
-	46, // 30: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	42, // 31: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
-	46, // 32: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
-	40, // 33: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
-	20, // 34: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
-	42, // 35: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
-	37, // 36: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
-	40, // 37: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
-	47, // 38: carillon.v1.GetJobHistoryRequest.where:type_name -> carillon.v1.ExecutionFilter
-	48, // 39: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
-	49, // 40: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
-	50, // 41: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
-	34, // 42: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 43: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
-	40, // 44: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
-	51, // 45: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
-	34, // 46: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
-	34, // 47: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
-	34, // 48: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
-	34, // 49: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
-	52, // 50: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
-	53, // 51: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
-	53, // 52: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
-	1,  // 53: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
-	3,  // 54: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
-	6,  // 55: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
-	8,  // 56: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
-	10, // 57: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
-	12, // 58: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
-	14, // 59: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
-	16, // 60: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
-	18, // 61: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
-	21, // 62: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
-	23, // 63: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
-	25, // 64: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
-	27, // 65: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
-	29, // 66: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
-	31, // 67: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
-	2,  // 68: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
-	4,  // 69: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
-	7,  // 70: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
-	9,  // 71: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
-	11, // 72: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
-	13, // 73: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
-	15, // 74: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
-	17, // 75: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
-	19, // 76: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
-	22, // 77: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
-	24, // 78: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
-	26, // 79: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
-	28, // 80: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
-	30, // 81: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
-	32, // 82: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
-	68, // [68:83] is the sub-list for method output_type
-	53, // [53:68] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	35, // 2: carillon.v1.CreateJobRequest.wait:type_name -> google.protobuf.Duration
+	36, // 3: carillon.v1.CreateJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	34, // 4: carillon.v1.CreateJobResponse.create_time:type_name -> google.protobuf.Timestamp
+	34, // 5: carillon.v1.CreateJobResponse.next_time:type_name -> google.protobuf.Timestamp
+	37, // 6: carillon.v1.CreateJobResponse.next_times:type_name -> carillon.v1.FireTime
+	38, // 7: carillon.v1.CreateJobResponse.outcome:type_name -> carillon.v1.CreateOutcome
+	39, // 8: carillon.v1.CreateJobResponse.warnings:type_name -> carillon.v1.Warning
+	40, // 9: carillon.v1.CreateJobResponse.execution:type_name -> carillon.v1.Execution
+	41, // 10: carillon.v1.CreateJobResponse.wait_error:type_name -> carillon.v1.ItemError
+	1,  // 11: carillon.v1.BatchCreateJobsRequest.items:type_name -> carillon.v1.CreateJobRequest
+	5,  // 12: carillon.v1.BatchCreateJobsResponse.results:type_name -> carillon.v1.BatchCreateJobsResult
+	42, // 13: carillon.v1.BatchCreateJobsResult.receipt:type_name -> carillon.v1.JobReceipt
+	41, // 14: carillon.v1.BatchCreateJobsResult.error:type_name -> carillon.v1.ItemError
+	39, // 15: carillon.v1.BatchCreateJobsResult.warnings:type_name -> carillon.v1.Warning
+	35, // 16: carillon.v1.GetJobRequest.max_staleness:type_name -> google.protobuf.Duration
+	36, // 17: carillon.v1.GetJobRequest.payload_format:type_name -> carillon.v1.PayloadFormat
+	43, // 18: carillon.v1.GetJobResponse.job:type_name -> carillon.v1.Job
+	44, // 19: carillon.v1.ListJobsRequest.state:type_name -> carillon.v1.JobState
+	35, // 20: carillon.v1.ListJobsRequest.max_staleness:type_name -> google.protobuf.Duration
+	43, // 21: carillon.v1.ListJobsResponse.jobs:type_name -> carillon.v1.Job
+	34, // 22: carillon.v1.ListJobsResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 23: carillon.v1.ListJobsResponse.searched_to:type_name -> google.protobuf.Timestamp
+	45, // 24: carillon.v1.UpdateJobRequest.job:type_name -> carillon.v1.JobPatch
+	46, // 25: carillon.v1.UpdateJobRequest.update_mask:type_name -> google.protobuf.FieldMask
+	43, // 26: carillon.v1.UpdateJobResponse.job:type_name -> carillon.v1.Job
+	33, // 27: carillon.v1.PutJobRequest.job:type_name -> carillon.v1.JobSpec
+	43, // 28: carillon.v1.PutJobResponse.job:type_name -> carillon.v1.Job
+	0,  // 29: carillon.v1.PutJobResponse.outcome:type_name -> carillon.v1.PutOutcome
+	39, // 30: carillon.v1.PutJobResponse.warnings:type_name -> carillon.v1.Warning
+	34, // 31: carillon.v1.PauseJobRequest.until:type_name -> google.protobuf.Timestamp
+	47, // 32: carillon.v1.PauseJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	43, // 33: carillon.v1.PauseJobResponse.job:type_name -> carillon.v1.Job
+	47, // 34: carillon.v1.ResumeJobRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	43, // 35: carillon.v1.ResumeJobResponse.job:type_name -> carillon.v1.Job
+	47, // 36: carillon.v1.PreviewResumeRequest.resume_rule:type_name -> carillon.v1.CatchUp
+	35, // 37: carillon.v1.PreviewResumeRequest.max_staleness:type_name -> google.protobuf.Duration
+	20, // 38: carillon.v1.PreviewResumeResponse.skipped:type_name -> carillon.v1.SkippedCount
+	43, // 39: carillon.v1.DeleteJobResponse.job:type_name -> carillon.v1.Job
+	39, // 40: carillon.v1.TriggerJobResponse.warnings:type_name -> carillon.v1.Warning
+	35, // 41: carillon.v1.GetJobHistoryRequest.max_staleness:type_name -> google.protobuf.Duration
+	48, // 42: carillon.v1.GetJobHistoryRequest.where:type_name -> carillon.v1.ExecutionFilter
+	40, // 43: carillon.v1.GetJobHistoryResponse.executions:type_name -> carillon.v1.Execution
+	49, // 44: carillon.v1.GetJobHistoryResponse.verdicts:type_name -> carillon.v1.RangeVerdict
+	50, // 45: carillon.v1.GetJobHistoryResponse.late_attempts:type_name -> carillon.v1.LateAttempt
+	34, // 46: carillon.v1.ListOccurrencesRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 47: carillon.v1.ListOccurrencesRequest.to:type_name -> google.protobuf.Timestamp
+	35, // 48: carillon.v1.ListOccurrencesRequest.max_staleness:type_name -> google.protobuf.Duration
+	51, // 49: carillon.v1.ListOccurrencesResponse.occurrences:type_name -> carillon.v1.Occurrence
+	34, // 50: carillon.v1.ListOccurrencesResponse.known_from:type_name -> google.protobuf.Timestamp
+	34, // 51: carillon.v1.ListOccurrencesResponse.known_to:type_name -> google.protobuf.Timestamp
+	34, // 52: carillon.v1.BackfillJobRequest.from:type_name -> google.protobuf.Timestamp
+	34, // 53: carillon.v1.BackfillJobRequest.to:type_name -> google.protobuf.Timestamp
+	52, // 54: carillon.v1.BackfillJobRequest.overlap:type_name -> carillon.v1.Overlap
+	53, // 55: carillon.v1.BackfillJobResponse.task:type_name -> carillon.v1.Task
+	53, // 56: carillon.v1.CancelBackfillResponse.task:type_name -> carillon.v1.Task
+	1,  // 57: carillon.v1.JobService.CreateJob:input_type -> carillon.v1.CreateJobRequest
+	3,  // 58: carillon.v1.JobService.BatchCreateJobs:input_type -> carillon.v1.BatchCreateJobsRequest
+	6,  // 59: carillon.v1.JobService.GetJob:input_type -> carillon.v1.GetJobRequest
+	8,  // 60: carillon.v1.JobService.ListJobs:input_type -> carillon.v1.ListJobsRequest
+	10, // 61: carillon.v1.JobService.UpdateJob:input_type -> carillon.v1.UpdateJobRequest
+	12, // 62: carillon.v1.JobService.PutJob:input_type -> carillon.v1.PutJobRequest
+	14, // 63: carillon.v1.JobService.PauseJob:input_type -> carillon.v1.PauseJobRequest
+	16, // 64: carillon.v1.JobService.ResumeJob:input_type -> carillon.v1.ResumeJobRequest
+	18, // 65: carillon.v1.JobService.PreviewResume:input_type -> carillon.v1.PreviewResumeRequest
+	21, // 66: carillon.v1.JobService.DeleteJob:input_type -> carillon.v1.DeleteJobRequest
+	23, // 67: carillon.v1.JobService.TriggerJob:input_type -> carillon.v1.TriggerJobRequest
+	25, // 68: carillon.v1.JobService.GetJobHistory:input_type -> carillon.v1.GetJobHistoryRequest
+	27, // 69: carillon.v1.JobService.ListOccurrences:input_type -> carillon.v1.ListOccurrencesRequest
+	29, // 70: carillon.v1.JobService.BackfillJob:input_type -> carillon.v1.BackfillJobRequest
+	31, // 71: carillon.v1.JobService.CancelBackfill:input_type -> carillon.v1.CancelBackfillRequest
+	2,  // 72: carillon.v1.JobService.CreateJob:output_type -> carillon.v1.CreateJobResponse
+	4,  // 73: carillon.v1.JobService.BatchCreateJobs:output_type -> carillon.v1.BatchCreateJobsResponse
+	7,  // 74: carillon.v1.JobService.GetJob:output_type -> carillon.v1.GetJobResponse
+	9,  // 75: carillon.v1.JobService.ListJobs:output_type -> carillon.v1.ListJobsResponse
+	11, // 76: carillon.v1.JobService.UpdateJob:output_type -> carillon.v1.UpdateJobResponse
+	13, // 77: carillon.v1.JobService.PutJob:output_type -> carillon.v1.PutJobResponse
+	15, // 78: carillon.v1.JobService.PauseJob:output_type -> carillon.v1.PauseJobResponse
+	17, // 79: carillon.v1.JobService.ResumeJob:output_type -> carillon.v1.ResumeJobResponse
+	19, // 80: carillon.v1.JobService.PreviewResume:output_type -> carillon.v1.PreviewResumeResponse
+	22, // 81: carillon.v1.JobService.DeleteJob:output_type -> carillon.v1.DeleteJobResponse
+	24, // 82: carillon.v1.JobService.TriggerJob:output_type -> carillon.v1.TriggerJobResponse
+	26, // 83: carillon.v1.JobService.GetJobHistory:output_type -> carillon.v1.GetJobHistoryResponse
+	28, // 84: carillon.v1.JobService.ListOccurrences:output_type -> carillon.v1.ListOccurrencesResponse
+	30, // 85: carillon.v1.JobService.BackfillJob:output_type -> carillon.v1.BackfillJobResponse
+	32, // 86: carillon.v1.JobService.CancelBackfill:output_type -> carillon.v1.CancelBackfillResponse
+	72, // [72:87] is the sub-list for method output_type
+	57, // [57:72] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_job_service_proto_init() }
@@ -3062,6 +3121,7 @@ func file_carillon_v1_job_service_proto_init() {
 	file_carillon_v1_job_proto_init()
 	file_carillon_v1_occurrence_proto_init()
 	file_carillon_v1_options_proto_init()
+	file_carillon_v1_job_service_proto_msgTypes[1].OneofWrappers = []any{}
 	file_carillon_v1_job_service_proto_msgTypes[4].OneofWrappers = []any{
 		(*BatchCreateJobsResult_Receipt)(nil),
 		(*BatchCreateJobsResult_Error)(nil),

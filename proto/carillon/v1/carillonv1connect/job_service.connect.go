@@ -79,6 +79,10 @@ type JobServiceClient interface {
 	// parameter:
 	//
 	//	POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
+	//
+	// With `wait`, it also waits for the job's result, as WaitJob does:
+	//
+	//	POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
 	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
 	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
 	// independently. The whole call fails if the request is malformed or exceeds these limits.
@@ -365,6 +369,10 @@ type JobServiceHandler interface {
 	// parameter:
 	//
 	//	POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
+	//
+	// With `wait`, it also waits for the job's result, as WaitJob does:
+	//
+	//	POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
 	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
 	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
 	// independently. The whole call fails if the request is malformed or exceeds these limits.

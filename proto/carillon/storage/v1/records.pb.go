@@ -2963,7 +2963,10 @@ type Execution struct {
 	// Level 5. The highest finish_order that the handler had received at its latest suspension, if the worker reported it.
 	ReceivedOrder *uint32 `protobuf:"varint,85,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
 	// Level 5. The failed function whose error ended the latest attempt. A requeue forgets its entry. Recording an entry clears it.
-	FailedStep    string `protobuf:"bytes,86,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	FailedStep string `protobuf:"bytes,86,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
+	// Level 5. Set while the lease is past its deadline and lasts only because of an outage: when that outage ended, minus the shard's
+	// downtime_ms at that time. Later outages thus postpone the end of the lease only by their length.
+	GraceStartMs  int64 `protobuf:"varint,95,opt,name=grace_start_ms,json=graceStartMs,proto3" json:"grace_start_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3409,6 +3412,13 @@ func (x *Execution) GetFailedStep() string {
 		return x.FailedStep
 	}
 	return ""
+}
+
+func (x *Execution) GetGraceStartMs() int64 {
+	if x != nil {
+		return x.GraceStartMs
+	}
+	return 0
 }
 
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
@@ -4423,8 +4433,10 @@ type Meta struct {
 	// Level 5. Attempts that ended in this period, both ends included, may be missing from the figures. The end is 0 if none are.
 	FiguresMissingFromMs int64 `protobuf:"varint,152,opt,name=figures_missing_from_ms,json=figuresMissingFromMs,proto3" json:"figures_missing_from_ms,omitempty"`
 	FiguresMissingToMs   int64 `protobuf:"varint,153,opt,name=figures_missing_to_ms,json=figuresMissingToMs,proto3" json:"figures_missing_to_ms,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Level 5. The total time before leader changes and during stalls in which the shard had leases and applied no entry.
+	DowntimeMs    int64 `protobuf:"varint,160,opt,name=downtime_ms,json=downtimeMs,proto3" json:"downtime_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Meta) Reset() {
@@ -4943,6 +4955,13 @@ func (x *Meta) GetFiguresMissingFromMs() int64 {
 func (x *Meta) GetFiguresMissingToMs() int64 {
 	if x != nil {
 		return x.FiguresMissingToMs
+	}
+	return 0
+}
+
+func (x *Meta) GetDowntimeMs() int64 {
+	if x != nil {
+		return x.DowntimeMs
 	}
 	return 0
 }
@@ -7867,7 +7886,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
-	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\x92\x12\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\xb8\x12\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7941,7 +7960,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x14ready_key_has_offset\x18M \x01(\bR\x11readyKeyHasOffset\x12*\n" +
 	"\x0ereceived_order\x18U \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
 	"\vfailed_step\x18V \x01(\tR\n" +
-	"failedStepB\x11\n" +
+	"failedStep\x12$\n" +
+	"\x0egrace_start_ms\x18_ \x01(\x03R\fgraceStartMsB\x11\n" +
 	"\x0f_received_order\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
@@ -8029,7 +8049,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x10 \x01(\x03R\tcreatedMs\x12\x19\n" +
 	"\bfirst_ms\x18\x11 \x01(\x03R\afirstMs\x12<\n" +
-	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xda\x14\n" +
+	"\texecution\x18\x12 \x01(\v2\x1e.carillon.storage.v1.ExecutionR\texecution\"\xfc\x14\n" +
 	"\x04Meta\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1f\n" +
 	"\vleader_term\x18\x02 \x01(\x04R\n" +
@@ -8113,7 +8133,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x11figures_batch_end\x18\x97\x01 \x01(\x04R\x0ffiguresBatchEnd\x12&\n" +
 	"\x0efigures_cursor\x18\x9a\x01 \x01(\fR\rfiguresCursor\x126\n" +
 	"\x17figures_missing_from_ms\x18\x98\x01 \x01(\x03R\x14figuresMissingFromMs\x122\n" +
-	"\x15figures_missing_to_ms\x18\x99\x01 \x01(\x03R\x12figuresMissingToMs\"j\n" +
+	"\x15figures_missing_to_ms\x18\x99\x01 \x01(\x03R\x12figuresMissingToMs\x12 \n" +
+	"\vdowntime_ms\x18\xa0\x01 \x01(\x03R\n" +
+	"downtimeMs\"j\n" +
 	"\bDeferral\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12\x1f\n" +
 	"\vadvanced_ms\x18\x02 \x01(\x03R\n" +

@@ -563,6 +563,7 @@ func (m *Execution) CloneVT() *Execution {
 	r.IgnoresStartDeadline = m.IgnoresStartDeadline
 	r.ReadyKeyHasOffset = m.ReadyKeyHasOffset
 	r.FailedStep = m.FailedStep
+	r.GraceStartMs = m.GraceStartMs
 	if rhs := m.Progress; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -945,6 +946,7 @@ func (m *Meta) CloneVT() *Meta {
 	r.FiguresBatchEnd = m.FiguresBatchEnd
 	r.FiguresMissingFromMs = m.FiguresMissingFromMs
 	r.FiguresMissingToMs = m.FiguresMissingToMs
+	r.DowntimeMs = m.DowntimeMs
 	if rhs := m.SkippedBy; rhs != nil {
 		tmpContainer := make([]uint64, len(rhs))
 		copy(tmpContainer, rhs)
@@ -3408,6 +3410,13 @@ func (m *Execution) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.GraceStartMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.GraceStartMs))
+		i--
+		dAtA[i] = 0x5
+		i--
+		dAtA[i] = 0xf8
+	}
 	if len(m.RunKeyScope) > 0 {
 		i -= len(m.RunKeyScope)
 		copy(dAtA[i:], m.RunKeyScope)
@@ -4750,6 +4759,13 @@ func (m *Meta) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.DowntimeMs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.DowntimeMs))
+		i--
+		dAtA[i] = 0xa
+		i--
+		dAtA[i] = 0x80
 	}
 	if len(m.FiguresCursor) > 0 {
 		i -= len(m.FiguresCursor)
@@ -8567,6 +8583,9 @@ func (m *Execution) SizeVT() (n int) {
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.GraceStartMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.GraceStartMs))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -9136,6 +9155,9 @@ func (m *Meta) SizeVT() (n int) {
 	l = len(m.FiguresCursor)
 	if l > 0 {
 		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.DowntimeMs != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.DowntimeMs))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -16448,6 +16470,25 @@ func (m *Execution) UnmarshalVT(dAtA []byte) error {
 			}
 			m.RunKeyScope = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 95:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field GraceStartMs", wireType)
+			}
+			m.GraceStartMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.GraceStartMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -20206,6 +20247,25 @@ func (m *Meta) UnmarshalVT(dAtA []byte) error {
 				m.FiguresCursor = []byte{}
 			}
 			iNdEx = postIndex
+		case 160:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field DowntimeMs", wireType)
+			}
+			m.DowntimeMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.DowntimeMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -33388,6 +33448,25 @@ func (m *Execution) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.RunKeyScope = stringValue
 			iNdEx = postIndex
+		case 95:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field GraceStartMs", wireType)
+			}
+			m.GraceStartMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.GraceStartMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -37219,6 +37298,25 @@ func (m *Meta) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.FiguresCursor = dAtA[iNdEx:postIndex]
 			iNdEx = postIndex
+		case 160:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field DowntimeMs", wireType)
+			}
+			m.DowntimeMs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.DowntimeMs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -157,7 +157,7 @@ func TestOperatorsReplaceAndRemove(t *testing.T) {
 	k := f.tick(4)
 	first.mustRefuse("is still running", "replace-store", "n3")
 	first.mustRefuse("is still running", "remove-node", "n3")
-	first.mustRefuse("is the node that was called", "remove-node", "n1")
+	first.mustRefuse("is still running", "remove-node", "n1")
 	if out, code := first.operate("drain", "n4"); code != 3 {
 		t.Errorf("a node that is not there: exit code %d\n%s", code, out)
 	}

@@ -345,7 +345,7 @@ func (n *Node) assembleAdmin(s *services) {
 	}
 	s.operator = &admin.Operator{
 		Local: n.local, Plane: s.plane, Members: n.member.Members, Peers: n.peers, Leaders: s.leaders, Placement: s.placement,
-		Transfers: s.transfers, Clustered: n.cfg.clustered(), Logger: n.logger,
+		Transfers: s.transfers, RemoveMember: n.member.RemoveMember, Clustered: n.cfg.clustered(), Logger: n.logger,
 	}
 }
 

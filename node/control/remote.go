@@ -127,11 +127,20 @@ func (r *Remote) RemoveMember(ctx context.Context, storeUUID string) error {
 		return err
 	}
 	for _, m := range doomed {
+		r.avoid(m.PeerURL)
 		if err := r.remove(ctx, m.ID); err != nil {
 			return fmt.Errorf("remove member %s: %w", m.Name, err)
 		}
 	}
 	return nil
+}
+
+// avoid directs later requests to the other members. One that is asked to remove itself might stop before it responds.
+func (r *Remote) avoid(peerURL string) {
+	others := slices.DeleteFunc(r.client.Endpoints(), func(endpoint string) bool { return endpoint == peerURL })
+	if len(others) > 0 {
+		r.client.SetEndpoints(others...)
+	}
 }
 
 func (r *Remote) remove(ctx context.Context, id uint64) error {

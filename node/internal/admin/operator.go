@@ -37,6 +37,8 @@ type Operator struct {
 	Leaders   *cluster.Leaders
 	Placement *cluster.Placement
 	Transfers *cluster.Transfers
+	// RemoveMember removes the control plane member of a store, which may be this node's.
+	RemoveMember func(ctx context.Context, store string) error
 	// Clustered is false for a single node, which rejects these calls.
 	Clustered bool
 	Logger    *slog.Logger

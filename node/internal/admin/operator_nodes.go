@@ -129,14 +129,11 @@ func (op *Operator) ReplaceStore(ctx context.Context, node string) (backend.Node
 }
 
 // RemoveNode permanently removes a drained or dead node, including its control plane member. It refuses if a shard or the control
-// plane would lose its majority.
+// plane would lose its majority. The node may be this one: a drained node has no replicas to wait for, so one call completes it.
 func (op *Operator) RemoveNode(ctx context.Context, node string) (backend.NodeChange, error) {
 	o, s, err := op.operateOn(ctx, node)
 	if err != nil {
 		return backend.NodeChange{}, err
-	}
-	if s.UUID == op.Local.Store {
-		return backend.NodeChange{}, gateway.Refuse(fsm.FailedPrecondition, "node", "%s is the node that was called and cannot remove itself: call another node with --addr", s.Name)
 	}
 	if s.State != control.StoreGone {
 		isAlive, err := o.isAlive(ctx, s)
@@ -163,7 +160,8 @@ func (op *Operator) RemoveNode(ctx context.Context, node string) (backend.NodeCh
 		s.State = control.StoreGone
 	}
 	c := o.replacementProgress(s)
-	if err := op.Members().RemoveMember(ctx, s.UUID); errors.Is(err, control.ErrBusy) || errors.Is(err, control.ErrUnavailable) {
+	err = op.RemoveMember(ctx, s.UUID)
+	if errors.Is(err, control.ErrBusy) || errors.Is(err, control.ErrUnavailable) {
 		c.Done, c.Message = false, "its control plane member has not been removed yet: "+err.Error()
 	} else if err != nil {
 		return backend.NodeChange{}, err

@@ -21,6 +21,9 @@ const (
 	// while a voter is moving to another zone or region, so that the node's client follows the members closely.
 	standByEvery = 10 * time.Second
 	movingEvery  = time.Second
+	// leaveDelay is how long a removed node keeps running. It may have received the call that removed it, which has yet to store its
+	// outcome in the audit log.
+	leaveDelay = 2 * time.Second
 )
 
 // followRole alternates between running an etcd member and being a client of the other members, as the membership changes. It
@@ -74,18 +77,23 @@ func (m *Member) isNextVoter(members []control.Member) bool {
 // stepDown connects the control plane client to the other members, and discards this node's member, which has been removed. The
 // store's lease belongs to the cluster and is unaffected.
 func (m *Member) stepDown(etcd *control.Server) error {
-	cfg := m.memberConfig()
-	var endpoints []string
-	for _, other := range without(etcd.LocalMembers(), cfg.Name) {
-		endpoints = append(endpoints, other.PeerURL)
-	}
-	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: endpoints, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
+	remote, err := m.dialOtherMembers(etcd)
 	if err != nil {
 		return err
 	}
 	m.remote.Store(remote)
 	m.etcdPlane.UseRemote(remote)
 	return m.dropMember(etcd)
+}
+
+// dialOtherMembers returns a client of all members but this node's own.
+func (m *Member) dialOtherMembers(etcd *control.Server) (*control.Remote, error) {
+	cfg := m.memberConfig()
+	var endpoints []string
+	for _, other := range without(etcd.LocalMembers(), cfg.Name) {
+		endpoints = append(endpoints, other.PeerURL)
+	}
+	return control.OpenRemote(control.RemoteConfig{Endpoints: endpoints, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
 }
 
 // standBy waits until the control plane has too few members or needs one in this node's zone, and then starts one on this node. It
@@ -105,6 +113,7 @@ func (m *Member) standBy(ctx context.Context) error {
 			continue
 		}
 		if m.isGone(ctx) {
+			_ = loop.Sleep(ctx, leaveDelay) // if the node is stopping already, it still reports why it cannot return
 			return fmt.Errorf("%w: start the node with an empty data directory to rejoin the cluster", control.ErrStoreGone)
 		}
 		members, checked = current, time.Now()

@@ -84,8 +84,8 @@ type ClusterServiceClient interface {
 	// control plane, and its replicas are rebuilt on other nodes that can take them. It returns the progress; call it
 	// again until done is set.
 	//
-	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, if it is the
-	// node serving this call, or if a shard or the control plane would lose its quorum.
+	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, or if a shard or
+	// the control plane would lose its quorum. Any node can serve the call, including the one that is removed.
 	RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error)
 	// ReplaceStore declares a node's store permanently lost, so that its replicas are rebuilt on other nodes now instead
 	// of after it has been unreachable for five minutes. The store can never rejoin, but the node can, with an empty data
@@ -264,8 +264,8 @@ type ClusterServiceHandler interface {
 	// control plane, and its replicas are rebuilt on other nodes that can take them. It returns the progress; call it
 	// again until done is set.
 	//
-	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, if it is the
-	// node serving this call, or if a shard or the control plane would lose its quorum.
+	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, or if a shard or
+	// the control plane would lose its quorum. Any node can serve the call, including the one that is removed.
 	RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error)
 	// ReplaceStore declares a node's store permanently lost, so that its replicas are rebuilt on other nodes now instead
 	// of after it has been unreachable for five minutes. The store can never rejoin, but the node can, with an empty data

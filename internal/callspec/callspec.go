@@ -20,8 +20,10 @@ import (
 // Call holds the facts about one call, with the fields that they name resolved. It must not be modified.
 type Call struct {
 	*v1.CallFacts
-	// MaxRequestBytes is the limit that the call's service declares, or 0.
+	// MaxRequestBytes is the limit that the call's service declares, or 0 if the service carries payloads.
 	MaxRequestBytes int
+	// PageSize is the request's field page_size, or nil.
+	PageSize protoreflect.FieldDescriptor
 	// Kind and Name are the two parts of Target.
 	Kind string
 	Name Field
@@ -41,7 +43,7 @@ func Of(method protoreflect.MethodDescriptor) (*Call, error) {
 	if isConditional := facts.RetryKey+facts.RetryIfSet+facts.RetryUnlessSet != ""; isConditional == (facts.Retry != 0) {
 		return nil, fmt.Errorf("%s needs either retry or a condition for it in option (call)", method.FullName())
 	}
-	var errs []error
+	errs := []error{checkQuota(method, facts), checkRequestBound(method), checkPage(method, facts)}
 	field := func(path string) Field {
 		f, ok := resolve(method.Input(), path)
 		if !ok {
@@ -53,6 +55,7 @@ func Of(method protoreflect.MethodDescriptor) (*Call, error) {
 	c := &Call{
 		CallFacts:       facts,
 		MaxRequestBytes: int(proto.GetExtension(method.Parent().Options(), v1.E_MaxRequestKib).(uint32)) << 10,
+		PageSize:        method.Input().Fields().ByName("page_size"),
 		Kind:            kind, Name: field(strings.Trim(name, "{}")), Tenant: field(facts.TenantField), Queue: field(facts.QueueField),
 		retryKey: field(facts.RetryKey), retryIfSet: field(facts.RetryIfSet), retryUnlessSet: field(facts.RetryUnlessSet),
 		additions: additionsOf(method.Input()),

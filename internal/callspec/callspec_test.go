@@ -50,6 +50,13 @@ func TestIncompleteFactsAreRejected(t *testing.T) {
 		start + `retry: RETRY_SAFE retry_key: "id"}`:      "either retry or",
 		start + `retry_if_set: "id.part"}`:                `"id.part", which is not a field`,
 		start + `retry: RETRY_SAFE target: "job/{name}"}`: `"name", which is not a field`,
+
+		start + "retry: RETRY_SAFE page: PAGE_NONE}":                           "needs a quota",
+		start + "retry: RETRY_SAFE page: PAGE_NONE quota: QUOTA_RUNNING_WORK}": "only for the calls of workers",
+		start + "retry: RETRY_SAFE page: PAGE_NONE quota: QUOTA_STORED_DATA}":  "must not store data",
+		start + "retry: RETRY_SAFE quota: QUOTA_NONE}":                         "needs a page",
+		start + "retry: RETRY_SAFE quota: QUOTA_NONE page: PAGE_ITEMS}":        "has a page_size",
+		start + "retry: RETRY_UNSAFE quota: QUOTA_NONE page: PAGE_BYTES}":      "needs RETRY_SAFE",
 	} {
 		method := redeclared{v1.File_carillon_v1_job_service_proto.Services().Get(0).Methods().ByName("GetJob"), &descriptorpb.MethodOptions{}}
 		if err := prototext.Unmarshal([]byte(options), method.options); err != nil {
@@ -58,6 +65,21 @@ func TestIncompleteFactsAreRejected(t *testing.T) {
 		if _, err := Of(method); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", options, err)
 		}
+	}
+}
+
+// moved is a method in a service without options.
+type moved struct{ protoreflect.MethodDescriptor }
+
+type bareService struct{ protoreflect.Descriptor }
+
+func (m moved) Parent() protoreflect.Descriptor { return bareService{m.MethodDescriptor.Parent()} }
+func (bareService) Options() proto.Message      { return &descriptorpb.ServiceOptions{} }
+
+func TestAServiceMustBoundItsRequests(t *testing.T) {
+	_, err := Of(moved{Methods()[0]})
+	if err == nil || !strings.Contains(err.Error(), "max_request_kib") {
+		t.Errorf("got %v", err)
 	}
 }
 

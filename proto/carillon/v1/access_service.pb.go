@@ -1487,20 +1487,20 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\x17CLAIM_MATCH_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11CLAIM_MATCH_EXACT\x10\x01\x12\x14\n" +
 	"\x10CLAIM_MATCH_WORD\x10\x02\x12\x16\n" +
-	"\x12CLAIM_MATCH_PREFIX\x10\x032\xac\b\n" +
-	"\rAccessService\x12f\n" +
-	"\x06WhoAmI\x12\x1a.carillon.v1.WhoAmIRequest\x1a\x1b.carillon.v1.WhoAmIResponse\"#ڙ*\b\b\x01\x10\x01@\x01P\x01\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/whoami\x12\x81\x01\n" +
-	"\vSetAuthMode\x12\x1f.carillon.v1.SetAuthModeRequest\x1a .carillon.v1.SetAuthModeResponse\"/ڙ*\x13\b\x06\x10\x06*\tauth-mode0\x02P\x01\x82\xd3\xe4\x93\x02\x12:\x01*\x1a\r/v1/auth/mode\x12\x87\x01\n" +
-	"\vCreateToken\x12\x1f.carillon.v1.CreateTokenRequest\x1a .carillon.v1.CreateTokenResponse\"5ڙ*\x1c\b\x06\x10\x06*\ftoken/{name}0\x02b\x06secret\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
-	"/v1/tokens\x12s\n" +
+	"\x12CLAIM_MATCH_PREFIX\x10\x032\xcd\b\n" +
+	"\rAccessService\x12j\n" +
+	"\x06WhoAmI\x12\x1a.carillon.v1.WhoAmIRequest\x1a\x1b.carillon.v1.WhoAmIResponse\"'ڙ*\f\b\x01\x10\x01@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/auth/whoami\x12\x85\x01\n" +
+	"\vSetAuthMode\x12\x1f.carillon.v1.SetAuthModeRequest\x1a .carillon.v1.SetAuthModeResponse\"3ڙ*\x17\b\x06\x10\x06*\tauth-mode0\x02P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x12:\x01*\x1a\r/v1/auth/mode\x12\x8b\x01\n" +
+	"\vCreateToken\x12\x1f.carillon.v1.CreateTokenRequest\x1a .carillon.v1.CreateTokenResponse\"9ڙ* \b\x06\x10\x06*\ftoken/{name}0\x02b\x06secretp\x01x\x01\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
+	"/v1/tokens\x12w\n" +
 	"\n" +
-	"ListTokens\x12\x1e.carillon.v1.ListTokensRequest\x1a\x1f.carillon.v1.ListTokensResponse\"$ڙ*\x0e\b\x06\x10\x06*\x06tokensP\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/tokens\x12\x85\x01\n" +
-	"\vRevokeToken\x12\x1f.carillon.v1.RevokeTokenRequest\x1a .carillon.v1.RevokeTokenResponse\"3ڙ*\x16\b\x06\x10\x06*\ftoken/{name}0\x02P\x02\x82\xd3\xe4\x93\x02\x13*\x11/v1/tokens/{name}\x12\x8f\x01\n" +
+	"ListTokens\x12\x1e.carillon.v1.ListTokensRequest\x1a\x1f.carillon.v1.ListTokensResponse\"(ڙ*\x12\b\x06\x10\x06*\x06tokensP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/tokens\x12\x89\x01\n" +
+	"\vRevokeToken\x12\x1f.carillon.v1.RevokeTokenRequest\x1a .carillon.v1.RevokeTokenResponse\"7ڙ*\x1a\b\x06\x10\x06*\ftoken/{name}0\x02P\x02p\x01x\x01\x82\xd3\xe4\x93\x02\x13*\x11/v1/tokens/{name}\x12\x93\x01\n" +
 	"\n" +
-	"PutBinding\x12\x1e.carillon.v1.PutBindingRequest\x1a\x1f.carillon.v1.PutBindingResponse\"@ڙ*\x18\b\x06\x10\x06*\x0ebinding/{name}0\x02P\x01\x82\xd3\xe4\x93\x02\x1e:\abinding\x1a\x13/v1/bindings/{name}\x12}\n" +
-	"\fListBindings\x12 .carillon.v1.ListBindingsRequest\x1a!.carillon.v1.ListBindingsResponse\"(ڙ*\x10\b\x06\x10\x06*\bbindingsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/bindings\x12\x8f\x01\n" +
-	"\rDeleteBinding\x12!.carillon.v1.DeleteBindingRequest\x1a\".carillon.v1.DeleteBindingResponse\"7ڙ*\x18\b\x06\x10\x06*\x0ebinding/{name}0\x02P\x02\x82\xd3\xe4\x93\x02\x15*\x13/v1/bindings/{name}\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"PutBinding\x12\x1e.carillon.v1.PutBindingRequest\x1a\x1f.carillon.v1.PutBindingResponse\"Dڙ*\x1c\b\x06\x10\x06*\x0ebinding/{name}0\x02P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1e:\abinding\x1a\x13/v1/bindings/{name}\x12\x81\x01\n" +
+	"\fListBindings\x12 .carillon.v1.ListBindingsRequest\x1a!.carillon.v1.ListBindingsResponse\",ڙ*\x14\b\x06\x10\x06*\bbindingsP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/bindings\x12\x93\x01\n" +
+	"\rDeleteBinding\x12!.carillon.v1.DeleteBindingRequest\x1a\".carillon.v1.DeleteBindingResponse\";ڙ*\x1c\b\x06\x10\x06*\x0ebinding/{name}0\x02P\x02p\x01x\x01\x82\xd3\xe4\x93\x02\x15*\x13/v1/bindings/{name}\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_access_service_proto_rawDescOnce sync.Once

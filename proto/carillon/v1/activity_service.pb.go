@@ -1304,21 +1304,22 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x14WORKER_STATE_WAITING\x10\x01\x12\x15\n" +
 	"\x11WORKER_STATE_BUSY\x10\x02\x12\x15\n" +
 	"\x11WORKER_STATE_IDLE\x10\x03\x12\x17\n" +
-	"\x13WORKER_STATE_ABSENT\x10\x042\xa3\n" +
+	"\x13WORKER_STATE_ABSENT\x10\x042\xc7\n" +
 	"\n" +
-	"\x0fActivityService\x12j\n" +
-	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"$ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12\x8a\x01\n" +
+	"\x0fActivityService\x12n\n" +
+	"\aWaitJob\x12\x1b.carillon.v1.WaitJobRequest\x1a\x1c.carillon.v1.WaitJobResponse\"(ڙ*\n" +
+	"\b\x02\x10\tP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/jobs/{id}/wait\x12\x8e\x01\n" +
 	"\n" +
-	"ExplainJob\x12\x1e.carillon.v1.ExplainJobRequest\x1a\x1f.carillon.v1.ExplainJobResponse\";ڙ*\x1a\b\x02\x10\x03\x1a\x06tenant*\bjob/{id}@\x01P\x01\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/explain\x12\x81\x01\n" +
-	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"/ڙ*\x18\b\x02\x10\x02\"\x05queue*\aworkers@\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12\x94\x01\n" +
-	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"3ڙ*\x1b\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12\x96\x01\n" +
-	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"8ڙ*\x1b\b\x02\x10\x04\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12\x8e\x01\n" +
-	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"9ڙ*!\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
-	"executionsP\x01\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12\x96\x01\n" +
-	"\x0fListTaskFigures\x12#.carillon.v1.ListTaskFiguresRequest\x1a$.carillon.v1.ListTaskFiguresResponse\"8ڙ*\x1c\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\x05tasksP\x01\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/task-figures\x12\x9a\x01\n" +
-	"\x0eGetTaskFigures\x12\".carillon.v1.GetTaskFiguresRequest\x1a#.carillon.v1.GetTaskFiguresResponse\"?ڙ*\x1c\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x05tasksP\x01\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/task-figures/detail\x12\x95\x01\n" +
-	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"=ڙ*#\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\n" +
-	"throughput@\x01P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughput\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"ExplainJob\x12\x1e.carillon.v1.ExplainJobRequest\x1a\x1f.carillon.v1.ExplainJobResponse\"?ڙ*\x1e\b\x02\x10\x03\x1a\x06tenant*\bjob/{id}@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/explain\x12\x85\x01\n" +
+	"\vListWorkers\x12\x1f.carillon.v1.ListWorkersRequest\x1a .carillon.v1.ListWorkersResponse\"3ڙ*\x1c\b\x02\x10\x02\"\x05queue*\aworkers@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/workers\x12\x98\x01\n" +
+	"\x10ListUpcomingRuns\x12$.carillon.v1.ListUpcomingRunsRequest\x1a%.carillon.v1.ListUpcomingRunsResponse\"7ڙ*\x1f\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobsP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/upcoming\x12\x9a\x01\n" +
+	"\x0fGetUpcomingLoad\x12#.carillon.v1.GetUpcomingLoadRequest\x1a$.carillon.v1.GetUpcomingLoadResponse\"<ڙ*\x1f\b\x02\x10\x04\x1a\x06tenant\"\x05queue*\x04jobsP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/upcoming/load\x12\x92\x01\n" +
+	"\fListFailures\x12 .carillon.v1.ListFailuresRequest\x1a!.carillon.v1.ListFailuresResponse\"=ڙ*%\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
+	"executionsP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/failures\x12\x9a\x01\n" +
+	"\x0fListTaskFigures\x12#.carillon.v1.ListTaskFiguresRequest\x1a$.carillon.v1.ListTaskFiguresResponse\"<ڙ* \b\x02\x10\x02\x1a\x06tenant\"\x05queue*\x05tasksP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/task-figures\x12\x9e\x01\n" +
+	"\x0eGetTaskFigures\x12\".carillon.v1.GetTaskFiguresRequest\x1a#.carillon.v1.GetTaskFiguresResponse\"Cڙ* \b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x05tasksP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/task-figures/detail\x12\x99\x01\n" +
+	"\rGetThroughput\x12!.carillon.v1.GetThroughputRequest\x1a\".carillon.v1.GetThroughputResponse\"Aڙ*'\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\n" +
+	"throughput@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/throughput\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_activity_service_proto_rawDescOnce sync.Once

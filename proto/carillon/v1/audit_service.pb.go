@@ -435,9 +435,9 @@ const file_carillon_v1_audit_service_proto_rawDesc = "" +
 	"\x15AUDIT_CATEGORY_EXPORT\x10\x04\x12\x1f\n" +
 	"\x1bAUDIT_CATEGORY_PAYLOAD_READ\x10\x05\x12\x1b\n" +
 	"\x17AUDIT_CATEGORY_RECOVERY\x10\x06\x12\x19\n" +
-	"\x15AUDIT_CATEGORY_DENIAL\x10\a2\x9a\x01\n" +
-	"\fAuditService\x12\x83\x01\n" +
-	"\x10ListAuditRecords\x12$.carillon.v1.ListAuditRecordsRequest\x1a%.carillon.v1.ListAuditRecordsResponse\"\"ڙ*\r\b\x06\x10\x06*\x05auditP\x01\x82\xd3\xe4\x93\x02\v\x12\t/v1/audit\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x15AUDIT_CATEGORY_DENIAL\x10\a2\x9e\x01\n" +
+	"\fAuditService\x12\x87\x01\n" +
+	"\x10ListAuditRecords\x12$.carillon.v1.ListAuditRecordsRequest\x1a%.carillon.v1.ListAuditRecordsResponse\"&ڙ*\x11\b\x06\x10\x06*\x05auditP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\v\x12\t/v1/audit\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_audit_service_proto_rawDescOnce sync.Once

@@ -734,12 +734,12 @@ const file_carillon_v1_backup_service_proto_rawDesc = "" +
 	"\x1aCONTROL_RECORD_KIND_ACCESS\x10\x04\x12&\n" +
 	"\"CONTROL_RECORD_KIND_EVENT_CONSUMER\x10\x05\x12\"\n" +
 	"\x1eCONTROL_RECORD_KIND_AUTO_SPLIT\x10\x06\x12'\n" +
-	"#CONTROL_RECORD_KIND_CLUSTER_SETTING\x10\a2\xea\x04\n" +
-	"\rBackupService\x12\x89\x01\n" +
-	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"+ڙ*\x0e\b\x06\x10\x06*\x06backupP\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12\x8f\x01\n" +
-	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"=ڙ*\x17\b\x06\x10\x06*\rshard/{shard}0\x04P\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/backup/shard/export\x12\xac\x01\n" +
-	"\x14ExportControlRecords\x12(.carillon.v1.ExportControlRecordsRequest\x1a).carillon.v1.ExportControlRecordsResponse\"?ڙ*\x17\b\x06\x10\x06*\rcontrol-plane0\x04P\x01\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/backup/control/export\x12\x85\x01\n" +
-	"\fRecordBackup\x12 .carillon.v1.RecordBackupRequest\x1a!.carillon.v1.RecordBackupResponse\"0ڙ*\x10\b\x06\x10\x06*\x06backup0\x01P\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backup/record\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"#CONTROL_RECORD_KIND_CLUSTER_SETTING\x10\a2\xfa\x04\n" +
+	"\rBackupService\x12\x8d\x01\n" +
+	"\x0fGetBackupLayout\x12#.carillon.v1.GetBackupLayoutRequest\x1a$.carillon.v1.GetBackupLayoutResponse\"/ڙ*\x12\b\x06\x10\x06*\x06backupP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/backup/layout\x12\x93\x01\n" +
+	"\vExportShard\x12\x1f.carillon.v1.ExportShardRequest\x1a .carillon.v1.ExportShardResponse\"Aڙ*\x1b\b\x06\x10\x06*\rshard/{shard}0\x04P\x01p\x01x\x03\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/backup/shard/export\x12\xb0\x01\n" +
+	"\x14ExportControlRecords\x12(.carillon.v1.ExportControlRecordsRequest\x1a).carillon.v1.ExportControlRecordsResponse\"Cڙ*\x1b\b\x06\x10\x06*\rcontrol-plane0\x04P\x01p\x01x\x03\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/backup/control/export\x12\x89\x01\n" +
+	"\fRecordBackup\x12 .carillon.v1.RecordBackupRequest\x1a!.carillon.v1.RecordBackupResponse\"4ڙ*\x14\b\x06\x10\x06*\x06backup0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backup/record\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_backup_service_proto_rawDescOnce sync.Once

@@ -3417,19 +3417,20 @@ const file_carillon_v1_cluster_service_proto_rawDesc = "" +
 	"\x19VERIFY_RESULT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10VERIFY_RESULT_OK\x10\x01\x12\x1c\n" +
 	"\x18VERIFY_RESULT_INCOMPLETE\x10\x02\x12\x17\n" +
-	"\x13VERIFY_RESULT_WRONG\x10\x032\xf8\t\n" +
-	"\x0eClusterService\x12w\n" +
+	"\x13VERIFY_RESULT_WRONG\x10\x032\xa3\n" +
 	"\n" +
-	"GetCluster\x12\x1e.carillon.v1.GetClusterRequest\x1a\x1f.carillon.v1.GetClusterResponse\"(ڙ*\x11\b\x02\x10\x06*\acluster@\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12\x8f\x01\n" +
-	"\x0eTransferLeader\x12\".carillon.v1.TransferLeaderRequest\x1a#.carillon.v1.TransferLeaderResponse\"4ڙ*\x11\b\x05\x10\x06*\acluster0\x01P\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/cluster/transfer\x12\x8e\x01\n" +
-	"\tDrainNode\x12\x1d.carillon.v1.DrainNodeRequest\x1a\x1e.carillon.v1.DrainNodeResponse\"Bڙ*\x15\b\x05\x10\x06*\vnode/{node}0\x01P\x01\x82\xd3\xe4\x93\x02#:\x01*\"\x1e/v1/cluster/nodes/{node}/drain\x12\x96\x01\n" +
-	"\vUndrainNode\x12\x1f.carillon.v1.UndrainNodeRequest\x1a .carillon.v1.UndrainNodeResponse\"Dڙ*\x15\b\x05\x10\x06*\vnode/{node}0\x01P\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/cluster/nodes/{node}/undrain\x12\x92\x01\n" +
+	"\x0eClusterService\x12{\n" +
 	"\n" +
-	"RemoveNode\x12\x1e.carillon.v1.RemoveNodeRequest\x1a\x1f.carillon.v1.RemoveNodeResponse\"Cڙ*\x15\b\x06\x10\x06*\vnode/{node}0\x06P\x01\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/cluster/nodes/{node}/remove\x12\x9f\x01\n" +
-	"\fReplaceStore\x12 .carillon.v1.ReplaceStoreRequest\x1a!.carillon.v1.ReplaceStoreResponse\"Jڙ*\x15\b\x06\x10\x06*\vnode/{node}0\x06P\x01\x82\xd3\xe4\x93\x02+:\x01*\"&/v1/cluster/nodes/{node}/replace-store\x12\x8a\x01\n" +
-	"\rVerifyCluster\x12!.carillon.v1.VerifyClusterRequest\x1a\".carillon.v1.VerifyClusterResponse\"2ڙ*\x11\b\x05\x10\x06*\acluster@\x01P\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/cluster/verify\x12f\n" +
-	"\bGetClock\x12\x1c.carillon.v1.GetClockRequest\x1a\x1d.carillon.v1.GetClockResponse\"\x1dڙ*\b\b\x01\x10\x01@\x01P\x01\x82\xd3\xe4\x93\x02\v\x12\t/v1/clock\x12\x84\x01\n" +
-	"\fAdvanceClock\x12 .carillon.v1.AdvanceClockRequest\x1a!.carillon.v1.AdvanceClockResponse\"/ڙ*\x0f\b\x05\x10\x06*\x05clockb\x02to\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/clock/advanceBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"GetCluster\x12\x1e.carillon.v1.GetClusterRequest\x1a\x1f.carillon.v1.GetClusterResponse\",ڙ*\x15\b\x02\x10\x06*\acluster@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12\x93\x01\n" +
+	"\x0eTransferLeader\x12\".carillon.v1.TransferLeaderRequest\x1a#.carillon.v1.TransferLeaderResponse\"8ڙ*\x15\b\x05\x10\x06*\acluster0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/cluster/transfer\x12\x92\x01\n" +
+	"\tDrainNode\x12\x1d.carillon.v1.DrainNodeRequest\x1a\x1e.carillon.v1.DrainNodeResponse\"Fڙ*\x19\b\x05\x10\x06*\vnode/{node}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02#:\x01*\"\x1e/v1/cluster/nodes/{node}/drain\x12\x9a\x01\n" +
+	"\vUndrainNode\x12\x1f.carillon.v1.UndrainNodeRequest\x1a .carillon.v1.UndrainNodeResponse\"Hڙ*\x19\b\x05\x10\x06*\vnode/{node}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/cluster/nodes/{node}/undrain\x12\x96\x01\n" +
+	"\n" +
+	"RemoveNode\x12\x1e.carillon.v1.RemoveNodeRequest\x1a\x1f.carillon.v1.RemoveNodeResponse\"Gڙ*\x19\b\x06\x10\x06*\vnode/{node}0\x06P\x01p\x01x\x01\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/cluster/nodes/{node}/remove\x12\xa3\x01\n" +
+	"\fReplaceStore\x12 .carillon.v1.ReplaceStoreRequest\x1a!.carillon.v1.ReplaceStoreResponse\"Nڙ*\x19\b\x06\x10\x06*\vnode/{node}0\x06P\x01p\x01x\x01\x82\xd3\xe4\x93\x02+:\x01*\"&/v1/cluster/nodes/{node}/replace-store\x12\x8e\x01\n" +
+	"\rVerifyCluster\x12!.carillon.v1.VerifyClusterRequest\x1a\".carillon.v1.VerifyClusterResponse\"6ڙ*\x15\b\x05\x10\x06*\acluster@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/cluster/verify\x12j\n" +
+	"\bGetClock\x12\x1c.carillon.v1.GetClockRequest\x1a\x1d.carillon.v1.GetClockResponse\"!ڙ*\f\b\x01\x10\x01@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\v\x12\t/v1/clock\x12\x88\x01\n" +
+	"\fAdvanceClock\x12 .carillon.v1.AdvanceClockRequest\x1a!.carillon.v1.AdvanceClockResponse\"3ڙ*\x13\b\x05\x10\x06*\x05clockb\x02top\x01x\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/clock/advance\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_cluster_service_proto_rawDescOnce sync.Once

@@ -1519,17 +1519,18 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x16EVENT_TYPE_PAUSE_ENDED\x10)\x12\x1e\n" +
 	"\x12EVENT_TYPE_BLOCKED\x10*\x1a\x06ڙ*\x02\b\x03\x12\x1e\n" +
 	"\x12EVENT_TYPE_RUNNING\x10+\x1a\x06ڙ*\x02\b\x03\x12\"\n" +
-	"\x16EVENT_TYPE_STEP_FAILED\x10,\x1a\x06ڙ*\x02\b\x032\xcc\t\n" +
-	"\fEventService\x12\x90\x01\n" +
+	"\x16EVENT_TYPE_STEP_FAILED\x10,\x1a\x06ڙ*\x02\b\x032\xe8\t\n" +
+	"\fEventService\x12\x94\x01\n" +
 	"\n" +
-	"ReadEvents\x12\x1e.carillon.v1.ReadEventsRequest\x1a\x1f.carillon.v1.ReadEventsResponse\"Aڙ*+\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x06eventsP\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/events\x12\xc8\x01\n" +
-	"\x13CreateEventConsumer\x12'.carillon.v1.CreateEventConsumerRequest\x1a(.carillon.v1.CreateEventConsumerResponse\"^ڙ*<\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x15event-consumer/{name}0\x01P\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/event-consumers\x12\xa4\x01\n" +
-	"\x10GetEventConsumer\x12$.carillon.v1.GetEventConsumerRequest\x1a%.carillon.v1.GetEventConsumerResponse\"Cڙ*\x1d\b\x02\x10\x01*\x15event-consumer/{name}P\x01\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/event-consumers/{name}\x12\x8c\x01\n" +
-	"\x12ListEventConsumers\x12&.carillon.v1.ListEventConsumersRequest\x1a'.carillon.v1.ListEventConsumersResponse\"%ڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/event-consumers\x12\xb7\x01\n" +
-	"\x13CommitEventConsumer\x12'.carillon.v1.CommitEventConsumerRequest\x1a(.carillon.v1.CommitEventConsumerResponse\"Mڙ*\x1d\b\x02\x10\x01*\x15event-consumer/{name}P\x01\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/event-consumers/{name}/commit\x12\xb5\x01\n" +
-	"\x12ResetEventConsumer\x12&.carillon.v1.ResetEventConsumerRequest\x1a'.carillon.v1.ResetEventConsumerResponse\"Nڙ*\x1f\b\x02\x10\x01*\x15event-consumer/{name}0\x01P\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/event-consumers/{name}/reset\x12\xaf\x01\n" +
-	"\x13DeleteEventConsumer\x12'.carillon.v1.DeleteEventConsumerRequest\x1a(.carillon.v1.DeleteEventConsumerResponse\"Eڙ*\x1f\b\x02\x10\x01*\x15event-consumer/{name}0\x01P\x02\x82\xd3\xe4\x93\x02\x1c*\x1a/v1/event-consumers/{name}\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"ReadEvents\x12\x1e.carillon.v1.ReadEventsRequest\x1a\x1f.carillon.v1.ReadEventsResponse\"Eڙ*/\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x06eventsP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/events\x12\xcc\x01\n" +
+	"\x13CreateEventConsumer\x12'.carillon.v1.CreateEventConsumerRequest\x1a(.carillon.v1.CreateEventConsumerResponse\"bڙ*@\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x15event-consumer/{name}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/event-consumers\x12\xa8\x01\n" +
+	"\x10GetEventConsumer\x12$.carillon.v1.GetEventConsumerRequest\x1a%.carillon.v1.GetEventConsumerResponse\"Gڙ*!\b\x02\x10\x01*\x15event-consumer/{name}P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/event-consumers/{name}\x12\x90\x01\n" +
+	"\x12ListEventConsumers\x12&.carillon.v1.ListEventConsumersRequest\x1a'.carillon.v1.ListEventConsumersResponse\")ڙ*\n" +
+	"\b\x02\x10\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/event-consumers\x12\xbb\x01\n" +
+	"\x13CommitEventConsumer\x12'.carillon.v1.CommitEventConsumerRequest\x1a(.carillon.v1.CommitEventConsumerResponse\"Qڙ*!\b\x02\x10\x01*\x15event-consumer/{name}P\x01p\x01x\x01\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/event-consumers/{name}/commit\x12\xb9\x01\n" +
+	"\x12ResetEventConsumer\x12&.carillon.v1.ResetEventConsumerRequest\x1a'.carillon.v1.ResetEventConsumerResponse\"Rڙ*#\b\x02\x10\x01*\x15event-consumer/{name}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02%:\x01*\" /v1/event-consumers/{name}/reset\x12\xb3\x01\n" +
+	"\x13DeleteEventConsumer\x12'.carillon.v1.DeleteEventConsumerRequest\x1a(.carillon.v1.DeleteEventConsumerResponse\"Iڙ*#\b\x02\x10\x01*\x15event-consumer/{name}0\x01P\x02p\x01x\x01\x82\xd3\xe4\x93\x02\x1c*\x1a/v1/event-consumers/{name}\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_event_service_proto_rawDescOnce sync.Once

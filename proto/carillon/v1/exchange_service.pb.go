@@ -155,9 +155,9 @@ const file_carillon_v1_exchange_service_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2\x1b.carillon.v1.CompleteResultR\aresults\x120\n" +
 	"\x05claim\x18\x02 \x01(\v2\x1a.carillon.v1.ClaimResponseR\x05claim\x127\n" +
 	"\vclaim_error\x18\x03 \x01(\v2\x16.carillon.v1.ItemErrorR\n" +
-	"claimError2\x9b\x01\n" +
-	"\x0fExchangeService\x12\x80\x01\n" +
-	"\bExchange\x12\x1c.carillon.v1.ExchangeRequest\x1a\x1d.carillon.v1.ExchangeResponse\"7ڙ*\x14\b\x04\x10\x0fb\x0eclaim.claim_id\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/workers/exchange\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"claimError2\x9f\x01\n" +
+	"\x0fExchangeService\x12\x84\x01\n" +
+	"\bExchange\x12\x1c.carillon.v1.ExchangeRequest\x1a\x1d.carillon.v1.ExchangeResponse\";ڙ*\x18\b\x04\x10\x0fb\x0eclaim.claim_idp\x04x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/workers/exchange\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_exchange_service_proto_rawDescOnce sync.Once

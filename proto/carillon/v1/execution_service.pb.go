@@ -1754,18 +1754,19 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"s\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\x9b\b\n" +
-	"\x10ExecutionService\x12\x85\x01\n" +
-	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"0ڙ*\x06\b\x02\x10\fP\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x8d\x01\n" +
-	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\",ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12y\n" +
-	"\tListSteps\x12\x1d.carillon.v1.ListStepsRequest\x1a\x1e.carillon.v1.ListStepsResponse\"-ڙ*\b\b\x02\x10\f8\x03P\x01\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/executions/{id}/steps\x12\x98\x01\n" +
-	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"=ڙ*#\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
-	"executions0\x04P\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\x9a\x01\n" +
-	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"<ڙ*\b\b\x03\x10\f0\x01P\x01\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\xa0\x01\n" +
-	"\x12RequeueDeadLetters\x12&.carillon.v1.RequeueDeadLettersRequest\x1a'.carillon.v1.RequeueDeadLettersResponse\"9ڙ*\x12\b\x05\x10\r0\x01Z\n" +
-	"request_id\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/dead-letters/requeue\x12\x98\x01\n" +
-	"\x10PurgeDeadLetters\x12$.carillon.v1.PurgeDeadLettersRequest\x1a%.carillon.v1.PurgeDeadLettersResponse\"7ڙ*\x12\b\x05\x10\r0\x03Z\n" +
-	"request_id\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/dead-letters/purgeBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\xc3\b\n" +
+	"\x10ExecutionService\x12\x89\x01\n" +
+	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"4ڙ*\n" +
+	"\b\x02\x10\fP\x01p\x01x\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x91\x01\n" +
+	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\"0ڙ*\f\b\x02\x10\f8\x03P\x01p\x01x\x03\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12}\n" +
+	"\tListSteps\x12\x1d.carillon.v1.ListStepsRequest\x1a\x1e.carillon.v1.ListStepsResponse\"1ڙ*\f\b\x02\x10\f8\x03P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/executions/{id}/steps\x12\x9c\x01\n" +
+	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"Aڙ*'\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
+	"executions0\x04P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\xa1\x01\n" +
+	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"Cڙ*\x0f\b\x03\x10\f0\x01P\x01p\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\xa4\x01\n" +
+	"\x12RequeueDeadLetters\x12&.carillon.v1.RequeueDeadLettersRequest\x1a'.carillon.v1.RequeueDeadLettersResponse\"=ڙ*\x16\b\x05\x10\r0\x01Z\n" +
+	"request_idp\x03x\x01\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/dead-letters/requeue\x12\x9f\x01\n" +
+	"\x10PurgeDeadLetters\x12$.carillon.v1.PurgeDeadLettersRequest\x1a%.carillon.v1.PurgeDeadLettersResponse\">ڙ*\x19\b\x05\x10\r0\x03Z\n" +
+	"request_idp\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/dead-letters/purge\x1a\x04\xe0\x99*\x01BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_execution_service_proto_rawDescOnce sync.Once

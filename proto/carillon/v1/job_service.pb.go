@@ -2923,28 +2923,31 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x17PUT_OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13PUT_OUTCOME_CREATED\x10\x01\x12\x17\n" +
 	"\x13PUT_OUTCOME_CHANGED\x10\x02\x12\x19\n" +
-	"\x15PUT_OUTCOME_UNCHANGED\x10\x032\x97\x10\n" +
+	"\x15PUT_OUTCOME_UNCHANGED\x10\x032\xde\x10\n" +
 	"\n" +
-	"JobService\x12|\n" +
-	"\tCreateJob\x12\x1d.carillon.v1.CreateJobRequest\x1a\x1e.carillon.v1.CreateJobResponse\"0ڙ*\x17\b\x03\x10\b0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x0f:\x03job\"\b/v1/jobs\x12\xb2\x01\n" +
-	"\x0fBatchCreateJobs\x12#.carillon.v1.BatchCreateJobsRequest\x1a$.carillon.v1.BatchCreateJobsResponse\"Tڙ*1\b\x03\x10\x01*\x04jobs0\x01H\x01Z\n" +
-	"request_idb\x15items.idempotency_key\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/jobs:batchCreate\x12y\n" +
-	"\x06GetJob\x12\x1a.carillon.v1.GetJobRequest\x1a\x1b.carillon.v1.GetJobResponse\"6ڙ*\x18\b\x02\x10\x03\x1a\x06tenant*\bjob/{id}P\x01\x82\xd3\xe4\x93\x02\x14b\x03job\x12\r/v1/jobs/{id}\x12z\n" +
-	"\bListJobs\x12\x1c.carillon.v1.ListJobsRequest\x1a\x1d.carillon.v1.ListJobsResponse\"1ڙ*\x1d\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobs0\x04P\x01\x82\xd3\xe4\x93\x02\n" +
-	"\x12\b/v1/jobs\x12\x86\x01\n" +
-	"\tUpdateJob\x12\x1d.carillon.v1.UpdateJobRequest\x1a\x1e.carillon.v1.UpdateJobResponse\":ڙ*\x17\b\x03\x10\t0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x19:\x03jobb\x03job2\r/v1/jobs/{id}\x12x\n" +
-	"\x06PutJob\x12\x1a.carillon.v1.PutJobRequest\x1a\x1b.carillon.v1.PutJobResponse\"5ڙ*\x17\b\x03\x10\n" +
-	"0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x14:\x03job\x1a\r/v1/jobs/{id}\x12\x87\x01\n" +
-	"\bPauseJob\x12\x1c.carillon.v1.PauseJobRequest\x1a\x1d.carillon.v1.PauseJobResponse\">ڙ*\x17\b\x03\x10\v0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x1d:\x01*b\x03job\"\x13/v1/jobs/{id}/pause\x12\x8b\x01\n" +
-	"\tResumeJob\x12\x1d.carillon.v1.ResumeJobRequest\x1a\x1e.carillon.v1.ResumeJobResponse\"?ڙ*\x17\b\x03\x10\v0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x1e:\x01*b\x03job\"\x14/v1/jobs/{id}/resume\x12\x86\x01\n" +
-	"\rPreviewResume\x12!.carillon.v1.PreviewResumeRequest\x1a\".carillon.v1.PreviewResumeResponse\".ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/jobs/{id}/resume-preview\x12\x81\x01\n" +
-	"\tDeleteJob\x12\x1d.carillon.v1.DeleteJobRequest\x1a\x1e.carillon.v1.DeleteJobResponse\"5ڙ*\x17\b\x03\x10\v0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x14b\x03job*\r/v1/jobs/{id}\x12\x8a\x01\n" +
+	"JobService\x12\x80\x01\n" +
+	"\tCreateJob\x12\x1d.carillon.v1.CreateJobRequest\x1a\x1e.carillon.v1.CreateJobResponse\"4ڙ*\x1b\b\x03\x10\b0\x01Z\x0fidempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x0f:\x03job\"\b/v1/jobs\x12\xb6\x01\n" +
+	"\x0fBatchCreateJobs\x12#.carillon.v1.BatchCreateJobsRequest\x1a$.carillon.v1.BatchCreateJobsResponse\"Xڙ*5\b\x03\x10\x01*\x04jobs0\x01H\x01Z\n" +
+	"request_idb\x15items.idempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/jobs:batchCreate\x12}\n" +
+	"\x06GetJob\x12\x1a.carillon.v1.GetJobRequest\x1a\x1b.carillon.v1.GetJobResponse\":ڙ*\x1c\b\x02\x10\x03\x1a\x06tenant*\bjob/{id}P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x14b\x03job\x12\r/v1/jobs/{id}\x12~\n" +
+	"\bListJobs\x12\x1c.carillon.v1.ListJobsRequest\x1a\x1d.carillon.v1.ListJobsResponse\"5ڙ*!\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\x04jobs0\x04P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\n" +
+	"\x12\b/v1/jobs\x12\x8a\x01\n" +
+	"\tUpdateJob\x12\x1d.carillon.v1.UpdateJobRequest\x1a\x1e.carillon.v1.UpdateJobResponse\">ڙ*\x1b\b\x03\x10\t0\x01Z\x0fidempotency_keyp\x03x\x01\x82\xd3\xe4\x93\x02\x19:\x03jobb\x03job2\r/v1/jobs/{id}\x12|\n" +
+	"\x06PutJob\x12\x1a.carillon.v1.PutJobRequest\x1a\x1b.carillon.v1.PutJobResponse\"9ڙ*\x1b\b\x03\x10\n" +
+	"0\x01Z\x0fidempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x14:\x03job\x1a\r/v1/jobs/{id}\x12\x8b\x01\n" +
+	"\bPauseJob\x12\x1c.carillon.v1.PauseJobRequest\x1a\x1d.carillon.v1.PauseJobResponse\"Bڙ*\x1b\b\x03\x10\v0\x01Z\x0fidempotency_keyp\x01x\x01\x82\xd3\xe4\x93\x02\x1d:\x01*b\x03job\"\x13/v1/jobs/{id}/pause\x12\x8f\x01\n" +
+	"\tResumeJob\x12\x1d.carillon.v1.ResumeJobRequest\x1a\x1e.carillon.v1.ResumeJobResponse\"Cڙ*\x1b\b\x03\x10\v0\x01Z\x0fidempotency_keyp\x01x\x01\x82\xd3\xe4\x93\x02\x1e:\x01*b\x03job\"\x14/v1/jobs/{id}/resume\x12\x8a\x01\n" +
+	"\rPreviewResume\x12!.carillon.v1.PreviewResumeRequest\x1a\".carillon.v1.PreviewResumeResponse\"2ڙ*\n" +
+	"\b\x02\x10\tP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/jobs/{id}/resume-preview\x12\x88\x01\n" +
+	"\tDeleteJob\x12\x1d.carillon.v1.DeleteJobRequest\x1a\x1e.carillon.v1.DeleteJobResponse\"<ڙ*\x1e\b\x03\x10\v0\x01Z\x0fidempotency_keyp\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02\x14b\x03job*\r/v1/jobs/{id}\x12\x8e\x01\n" +
 	"\n" +
-	"TriggerJob\x12\x1e.carillon.v1.TriggerJobRequest\x1a\x1f.carillon.v1.TriggerJobResponse\";ڙ*\x17\b\x03\x10\t0\x01Z\x0fidempotency_key\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/jobs/{id}/trigger\x12\x7f\n" +
-	"\rGetJobHistory\x12!.carillon.v1.GetJobHistoryRequest\x1a\".carillon.v1.GetJobHistoryResponse\"'ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/history\x12\x89\x01\n" +
-	"\x0fListOccurrences\x12#.carillon.v1.ListOccurrencesRequest\x1a$.carillon.v1.ListOccurrencesResponse\"+ڙ*\x06\b\x02\x10\tP\x01\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/jobs/{id}/occurrences\x12\x8a\x01\n" +
-	"\vBackfillJob\x12\x1f.carillon.v1.BackfillJobRequest\x1a .carillon.v1.BackfillJobResponse\"8ڙ*\x13\b\x03\x10\t0\x01Z\vbackfill_id\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/jobs/{id}/backfill\x12\x8f\x01\n" +
-	"\x0eCancelBackfill\x12\".carillon.v1.CancelBackfillRequest\x1a#.carillon.v1.CancelBackfillResponse\"4ڙ*\b\b\x03\x10\t0\x01P\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/jobs/{id}/backfill/cancelBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"TriggerJob\x12\x1e.carillon.v1.TriggerJobRequest\x1a\x1f.carillon.v1.TriggerJobResponse\"?ڙ*\x1b\b\x03\x10\t0\x01Z\x0fidempotency_keyp\x02x\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/jobs/{id}/trigger\x12\x83\x01\n" +
+	"\rGetJobHistory\x12!.carillon.v1.GetJobHistoryRequest\x1a\".carillon.v1.GetJobHistoryResponse\"+ڙ*\n" +
+	"\b\x02\x10\tP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{id}/history\x12\x8d\x01\n" +
+	"\x0fListOccurrences\x12#.carillon.v1.ListOccurrencesRequest\x1a$.carillon.v1.ListOccurrencesResponse\"/ڙ*\n" +
+	"\b\x02\x10\tP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/jobs/{id}/occurrences\x12\x8e\x01\n" +
+	"\vBackfillJob\x12\x1f.carillon.v1.BackfillJobRequest\x1a .carillon.v1.BackfillJobResponse\"<ڙ*\x17\b\x03\x10\t0\x01Z\vbackfill_idp\x02x\x01\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/jobs/{id}/backfill\x12\x93\x01\n" +
+	"\x0eCancelBackfill\x12\".carillon.v1.CancelBackfillRequest\x1a#.carillon.v1.CancelBackfillResponse\"8ڙ*\f\b\x03\x10\t0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/jobs/{id}/backfill/cancel\x1a\x04\xe0\x99*\x01BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_job_service_proto_rawDescOnce sync.Once

@@ -311,6 +311,125 @@ func (CallFacts_Retry) EnumDescriptor() ([]byte, []int) {
 	return file_carillon_v1_options_proto_rawDescGZIP(), []int{0, 3}
 }
 
+// Quota says how a call obeys its tenant's quotas and the disk reserve. The server refuses to send a shard a command that does not
+// fit the declaration.
+type CallFacts_Quota int32
+
+const (
+	CallFacts_QUOTA_UNSPECIFIED CallFacts_Quota = 0
+	// It stores no data of a tenant: it reads, removes, or changes states and settings.
+	CallFacts_QUOTA_NONE CallFacts_Quota = 1
+	// It creates jobs or executions, for which its handler must reserve quota. Changes to existing jobs are as for QUOTA_STORED_DATA.
+	CallFacts_QUOTA_NEW_WORK CallFacts_Quota = 2
+	// It can add data to existing jobs or executions. That is refused while the tenant's stored bytes are used up or a disk is below its
+	// reserve, unless a handler is waiting for the data.
+	CallFacts_QUOTA_STORED_DATA CallFacts_Quota = 3
+	// It lets accepted work finish, so it is not refused. Only for workers. New children and log lines are checked separately.
+	CallFacts_QUOTA_RUNNING_WORK CallFacts_Quota = 4
+)
+
+// Enum value maps for CallFacts_Quota.
+var (
+	CallFacts_Quota_name = map[int32]string{
+		0: "QUOTA_UNSPECIFIED",
+		1: "QUOTA_NONE",
+		2: "QUOTA_NEW_WORK",
+		3: "QUOTA_STORED_DATA",
+		4: "QUOTA_RUNNING_WORK",
+	}
+	CallFacts_Quota_value = map[string]int32{
+		"QUOTA_UNSPECIFIED":  0,
+		"QUOTA_NONE":         1,
+		"QUOTA_NEW_WORK":     2,
+		"QUOTA_STORED_DATA":  3,
+		"QUOTA_RUNNING_WORK": 4,
+	}
+)
+
+func (x CallFacts_Quota) Enum() *CallFacts_Quota {
+	p := new(CallFacts_Quota)
+	*p = x
+	return p
+}
+
+func (x CallFacts_Quota) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CallFacts_Quota) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_options_proto_enumTypes[4].Descriptor()
+}
+
+func (CallFacts_Quota) Type() protoreflect.EnumType {
+	return &file_carillon_v1_options_proto_enumTypes[4]
+}
+
+func (x CallFacts_Quota) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CallFacts_Quota.Descriptor instead.
+func (CallFacts_Quota) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_options_proto_rawDescGZIP(), []int{0, 4}
+}
+
+// Page says what bounds the size of a response. Pages count towards the node's memory budget. A paged call must be a read that the
+// server can repeat.
+type CallFacts_Page int32
+
+const (
+	CallFacts_PAGE_UNSPECIFIED CallFacts_Page = 0
+	// The response is one object, one result for each item of the request, or a list with a documented maximum length.
+	CallFacts_PAGE_NONE CallFacts_Page = 1
+	// The request has a page_size, which the server lowers until the response fits into 3 MiB or has one item.
+	CallFacts_PAGE_ITEMS CallFacts_Page = 2
+	// The request has no page_size, and the handler ends the page by bytes. The server logs an error if it exceeds 4 MiB.
+	CallFacts_PAGE_BYTES CallFacts_Page = 3
+)
+
+// Enum value maps for CallFacts_Page.
+var (
+	CallFacts_Page_name = map[int32]string{
+		0: "PAGE_UNSPECIFIED",
+		1: "PAGE_NONE",
+		2: "PAGE_ITEMS",
+		3: "PAGE_BYTES",
+	}
+	CallFacts_Page_value = map[string]int32{
+		"PAGE_UNSPECIFIED": 0,
+		"PAGE_NONE":        1,
+		"PAGE_ITEMS":       2,
+		"PAGE_BYTES":       3,
+	}
+)
+
+func (x CallFacts_Page) Enum() *CallFacts_Page {
+	p := new(CallFacts_Page)
+	*p = x
+	return p
+}
+
+func (x CallFacts_Page) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CallFacts_Page) Descriptor() protoreflect.EnumDescriptor {
+	return file_carillon_v1_options_proto_enumTypes[5].Descriptor()
+}
+
+func (CallFacts_Page) Type() protoreflect.EnumType {
+	return &file_carillon_v1_options_proto_enumTypes[5]
+}
+
+func (x CallFacts_Page) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CallFacts_Page.Descriptor instead.
+func (CallFacts_Page) EnumDescriptor() ([]byte, []int) {
+	return file_carillon_v1_options_proto_rawDescGZIP(), []int{0, 5}
+}
+
 // CallFacts says who may make a call, how it is served, and when it may be retried. Fields of the request are given as paths, such as
 // "filter.tenant".
 type CallFacts struct {
@@ -340,8 +459,15 @@ type CallFacts struct {
 	RetryIfSet string `protobuf:"bytes,12,opt,name=retry_if_set,json=retryIfSet,proto3" json:"retry_if_set,omitempty"`
 	// A retry is safe unless this field is set.
 	RetryUnlessSet string `protobuf:"bytes,13,opt,name=retry_unless_set,json=retryUnlessSet,proto3" json:"retry_unless_set,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Required.
+	Quota CallFacts_Quota `protobuf:"varint,14,opt,name=quota,proto3,enum=carillon.v1.CallFacts_Quota" json:"quota,omitempty"`
+	// Required.
+	Page CallFacts_Page `protobuf:"varint,15,opt,name=page,proto3,enum=carillon.v1.CallFacts_Page" json:"page,omitempty"`
+	// Required for a call that cancels or purges executions, or deletes jobs. That also cancels their unfinished children, so the caller
+	// needs the permission for the queues of all descendants.
+	Cancels       bool `protobuf:"varint,16,opt,name=cancels,proto3" json:"cancels,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallFacts) Reset() {
@@ -465,6 +591,27 @@ func (x *CallFacts) GetRetryUnlessSet() string {
 	return ""
 }
 
+func (x *CallFacts) GetQuota() CallFacts_Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return CallFacts_QUOTA_UNSPECIFIED
+}
+
+func (x *CallFacts) GetPage() CallFacts_Page {
+	if x != nil {
+		return x.Page
+	}
+	return CallFacts_PAGE_UNSPECIFIED
+}
+
+func (x *CallFacts) GetCancels() bool {
+	if x != nil {
+		return x.Cancels
+	}
+	return false
+}
+
 // Since says which servers understand a field or an enum value of a request. The binary encoding makes an older server ignore it, so
 // the SDKs refuse to send it there.
 type Since struct {
@@ -540,6 +687,14 @@ var file_carillon_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 		Filename:      "carillon/v1/options.proto",
 	},
 	{
+		ExtendedType:  (*descriptorpb.ServiceOptions)(nil),
+		ExtensionType: (*bool)(nil),
+		Field:         86428,
+		Name:          "carillon.v1.carries_payloads",
+		Tag:           "varint,86428,opt,name=carries_payloads",
+		Filename:      "carillon/v1/options.proto",
+	},
+	{
 		ExtendedType:  (*descriptorpb.MethodOptions)(nil),
 		ExtensionType: (*CallFacts)(nil),
 		Field:         86427,
@@ -556,6 +711,14 @@ var file_carillon_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 		Filename:      "carillon/v1/options.proto",
 	},
 	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*string)(nil),
+		Field:         86428,
+		Name:          "carillon.v1.encoded_message",
+		Tag:           "bytes,86428,opt,name=encoded_message",
+		Filename:      "carillon/v1/options.proto",
+	},
+	{
 		ExtendedType:  (*descriptorpb.EnumValueOptions)(nil),
 		ExtensionType: (*Since)(nil),
 		Field:         86427,
@@ -567,10 +730,14 @@ var file_carillon_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 
 // Extension fields to descriptorpb.ServiceOptions.
 var (
-	// The size limit of the service's requests. Default: enough for one job with the largest payload.
+	// The size limit of the service's requests, except for batches. Either this or carries_payloads is required.
 	//
 	// optional uint32 max_request_kib = 86427;
 	E_MaxRequestKib = &file_carillon_v1_options_proto_extTypes[0]
+	// Makes the size limit enough for one job with the largest payload that the server allows.
+	//
+	// optional bool carries_payloads = 86428;
+	E_CarriesPayloads = &file_carillon_v1_options_proto_extTypes[1]
 )
 
 // Extension fields to descriptorpb.MethodOptions.
@@ -578,7 +745,7 @@ var (
 	// Required for every call.
 	//
 	// optional carillon.v1.CallFacts call = 86427;
-	E_Call = &file_carillon_v1_options_proto_extTypes[1]
+	E_Call = &file_carillon_v1_options_proto_extTypes[2]
 )
 
 // Extension fields to descriptorpb.FieldOptions.
@@ -586,7 +753,12 @@ var (
 	// Required for a field that is added to a released request, at any depth.
 	//
 	// optional carillon.v1.Since since = 86427;
-	E_Since = &file_carillon_v1_options_proto_extTypes[2]
+	E_Since = &file_carillon_v1_options_proto_extTypes[3]
+	// Required for a bytes field of a request that the server decodes: the full name of the message in it. The limits on nested messages
+	// and values then apply to its contents. The field must be at the top level of the request.
+	//
+	// optional string encoded_message = 86428;
+	E_EncodedMessage = &file_carillon_v1_options_proto_extTypes[4]
 )
 
 // Extension fields to descriptorpb.EnumValueOptions.
@@ -594,14 +766,14 @@ var (
 	// Required for a value that is added to an enum of a released request.
 	//
 	// optional carillon.v1.Since value_since = 86427;
-	E_ValueSince = &file_carillon_v1_options_proto_extTypes[3]
+	E_ValueSince = &file_carillon_v1_options_proto_extTypes[5]
 )
 
 var File_carillon_v1_options_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_options_proto_rawDesc = "" +
 	"\n" +
-	"\x19carillon/v1/options.proto\x12\vcarillon.v1\x1a google/protobuf/descriptor.proto\"\xe5\t\n" +
+	"\x19carillon/v1/options.proto\x12\vcarillon.v1\x1a google/protobuf/descriptor.proto\"\xa4\f\n" +
 	"\tCallFacts\x12A\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\x0e2!.carillon.v1.CallFacts.PermissionR\n" +
@@ -620,7 +792,10 @@ const file_carillon_v1_options_proto_rawDesc = "" +
 	"\tretry_key\x18\v \x01(\tR\bretryKey\x12 \n" +
 	"\fretry_if_set\x18\f \x01(\tR\n" +
 	"retryIfSet\x12(\n" +
-	"\x10retry_unless_set\x18\r \x01(\tR\x0eretryUnlessSet\"\xb0\x01\n" +
+	"\x10retry_unless_set\x18\r \x01(\tR\x0eretryUnlessSet\x122\n" +
+	"\x05quota\x18\x0e \x01(\x0e2\x1c.carillon.v1.CallFacts.QuotaR\x05quota\x12/\n" +
+	"\x04page\x18\x0f \x01(\x0e2\x1b.carillon.v1.CallFacts.PageR\x04page\x12\x18\n" +
+	"\acancels\x18\x10 \x01(\bR\acancels\"\xb0\x01\n" +
 	"\n" +
 	"Permission\x12\x1a\n" +
 	"\x16PERMISSION_UNSPECIFIED\x10\x00\x12\x13\n" +
@@ -660,14 +835,30 @@ const file_carillon_v1_options_proto_rawDesc = "" +
 	"\x11RETRY_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"RETRY_SAFE\x10\x01\x12\x10\n" +
-	"\fRETRY_UNSAFE\x10\x02\"T\n" +
+	"\fRETRY_UNSAFE\x10\x02\"q\n" +
+	"\x05Quota\x12\x15\n" +
+	"\x11QUOTA_UNSPECIFIED\x10\x00\x12\x0e\n" +
+	"\n" +
+	"QUOTA_NONE\x10\x01\x12\x12\n" +
+	"\x0eQUOTA_NEW_WORK\x10\x02\x12\x15\n" +
+	"\x11QUOTA_STORED_DATA\x10\x03\x12\x16\n" +
+	"\x12QUOTA_RUNNING_WORK\x10\x04\"K\n" +
+	"\x04Page\x12\x14\n" +
+	"\x10PAGE_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tPAGE_NONE\x10\x01\x12\x0e\n" +
+	"\n" +
+	"PAGE_ITEMS\x10\x02\x12\x0e\n" +
+	"\n" +
+	"PAGE_BYTES\x10\x03\"T\n" +
 	"\x05Since\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\rR\brevision\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\bR\x04hint\x12\x1b\n" +
 	"\tonly_with\x18\x03 \x01(\tR\bonlyWith:I\n" +
 	"\x0fmax_request_kib\x12\x1f.google.protobuf.ServiceOptions\x18\x9b\xa3\x05 \x01(\rR\rmaxRequestKib:L\n" +
+	"\x10carries_payloads\x12\x1f.google.protobuf.ServiceOptions\x18\x9c\xa3\x05 \x01(\bR\x0fcarriesPayloads:L\n" +
 	"\x04call\x12\x1e.google.protobuf.MethodOptions\x18\x9b\xa3\x05 \x01(\v2\x16.carillon.v1.CallFactsR\x04call:I\n" +
-	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\x9b\xa3\x05 \x01(\v2\x12.carillon.v1.SinceR\x05since:X\n" +
+	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\x9b\xa3\x05 \x01(\v2\x12.carillon.v1.SinceR\x05since:H\n" +
+	"\x0fencoded_message\x12\x1d.google.protobuf.FieldOptions\x18\x9c\xa3\x05 \x01(\tR\x0eencodedMessage:X\n" +
 	"\vvalue_since\x12!.google.protobuf.EnumValueOptions\x18\x9b\xa3\x05 \x01(\v2\x12.carillon.v1.SinceR\n" +
 	"valueSinceBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
@@ -683,37 +874,43 @@ func file_carillon_v1_options_proto_rawDescGZIP() []byte {
 	return file_carillon_v1_options_proto_rawDescData
 }
 
-var file_carillon_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_carillon_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
 var file_carillon_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_carillon_v1_options_proto_goTypes = []any{
 	(CallFacts_Permission)(0),             // 0: carillon.v1.CallFacts.Permission
 	(CallFacts_Scope)(0),                  // 1: carillon.v1.CallFacts.Scope
 	(CallFacts_Audit)(0),                  // 2: carillon.v1.CallFacts.Audit
 	(CallFacts_Retry)(0),                  // 3: carillon.v1.CallFacts.Retry
-	(*CallFacts)(nil),                     // 4: carillon.v1.CallFacts
-	(*Since)(nil),                         // 5: carillon.v1.Since
-	(*descriptorpb.ServiceOptions)(nil),   // 6: google.protobuf.ServiceOptions
-	(*descriptorpb.MethodOptions)(nil),    // 7: google.protobuf.MethodOptions
-	(*descriptorpb.FieldOptions)(nil),     // 8: google.protobuf.FieldOptions
-	(*descriptorpb.EnumValueOptions)(nil), // 9: google.protobuf.EnumValueOptions
+	(CallFacts_Quota)(0),                  // 4: carillon.v1.CallFacts.Quota
+	(CallFacts_Page)(0),                   // 5: carillon.v1.CallFacts.Page
+	(*CallFacts)(nil),                     // 6: carillon.v1.CallFacts
+	(*Since)(nil),                         // 7: carillon.v1.Since
+	(*descriptorpb.ServiceOptions)(nil),   // 8: google.protobuf.ServiceOptions
+	(*descriptorpb.MethodOptions)(nil),    // 9: google.protobuf.MethodOptions
+	(*descriptorpb.FieldOptions)(nil),     // 10: google.protobuf.FieldOptions
+	(*descriptorpb.EnumValueOptions)(nil), // 11: google.protobuf.EnumValueOptions
 }
 var file_carillon_v1_options_proto_depIdxs = []int32{
 	0,  // 0: carillon.v1.CallFacts.permission:type_name -> carillon.v1.CallFacts.Permission
 	1,  // 1: carillon.v1.CallFacts.scope:type_name -> carillon.v1.CallFacts.Scope
 	2,  // 2: carillon.v1.CallFacts.audit:type_name -> carillon.v1.CallFacts.Audit
 	3,  // 3: carillon.v1.CallFacts.retry:type_name -> carillon.v1.CallFacts.Retry
-	6,  // 4: carillon.v1.max_request_kib:extendee -> google.protobuf.ServiceOptions
-	7,  // 5: carillon.v1.call:extendee -> google.protobuf.MethodOptions
-	8,  // 6: carillon.v1.since:extendee -> google.protobuf.FieldOptions
-	9,  // 7: carillon.v1.value_since:extendee -> google.protobuf.EnumValueOptions
-	4,  // 8: carillon.v1.call:type_name -> carillon.v1.CallFacts
-	5,  // 9: carillon.v1.since:type_name -> carillon.v1.Since
-	5,  // 10: carillon.v1.value_since:type_name -> carillon.v1.Since
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	8,  // [8:11] is the sub-list for extension type_name
-	4,  // [4:8] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	4,  // 4: carillon.v1.CallFacts.quota:type_name -> carillon.v1.CallFacts.Quota
+	5,  // 5: carillon.v1.CallFacts.page:type_name -> carillon.v1.CallFacts.Page
+	8,  // 6: carillon.v1.max_request_kib:extendee -> google.protobuf.ServiceOptions
+	8,  // 7: carillon.v1.carries_payloads:extendee -> google.protobuf.ServiceOptions
+	9,  // 8: carillon.v1.call:extendee -> google.protobuf.MethodOptions
+	10, // 9: carillon.v1.since:extendee -> google.protobuf.FieldOptions
+	10, // 10: carillon.v1.encoded_message:extendee -> google.protobuf.FieldOptions
+	11, // 11: carillon.v1.value_since:extendee -> google.protobuf.EnumValueOptions
+	6,  // 12: carillon.v1.call:type_name -> carillon.v1.CallFacts
+	7,  // 13: carillon.v1.since:type_name -> carillon.v1.Since
+	7,  // 14: carillon.v1.value_since:type_name -> carillon.v1.Since
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	12, // [12:15] is the sub-list for extension type_name
+	6,  // [6:12] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_options_proto_init() }
@@ -726,9 +923,9 @@ func file_carillon_v1_options_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_options_proto_rawDesc), len(file_carillon_v1_options_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      6,
 			NumMessages:   2,
-			NumExtensions: 4,
+			NumExtensions: 6,
 			NumServices:   0,
 		},
 		GoTypes:           file_carillon_v1_options_proto_goTypes,

@@ -610,14 +610,16 @@ const file_carillon_v1_pause_service_proto_rawDesc = "" +
 	"\vresume_rule\x18\x03 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\"@\n" +
 	"\x17DeletePauseRuleResponse\x12%\n" +
-	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xb3\x04\n" +
-	"\fPauseService\x12\xa7\x01\n" +
-	"\x0fCreatePauseRule\x12#.carillon.v1.CreatePauseRuleRequest\x1a$.carillon.v1.CreatePauseRuleResponse\"Iڙ*-\b\x05\x10\x06\x1a\vrule.tenant*\x0fpause/{rule.id}0\x01b\arule.id\x82\xd3\xe4\x93\x02\x12:\x04rule\"\n" +
-	"/v1/pauses\x12|\n" +
-	"\fGetPauseRule\x12 .carillon.v1.GetPauseRuleRequest\x1a!.carillon.v1.GetPauseRuleResponse\"'ڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\x17b\x04rule\x12\x0f/v1/pauses/{id}\x12w\n" +
-	"\x0eListPauseRules\x12\".carillon.v1.ListPauseRulesRequest\x1a#.carillon.v1.ListPauseRulesResponse\"\x1cڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/pauses\x12\x81\x01\n" +
-	"\x0fDeletePauseRule\x12#.carillon.v1.DeletePauseRuleRequest\x1a$.carillon.v1.DeletePauseRuleResponse\"#ڙ*\b\b\x05\x10\x0e0\x01P\x02\x82\xd3\xe4\x93\x02\x11*\x0f/v1/pauses/{id}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xcb\x04\n" +
+	"\fPauseService\x12\xab\x01\n" +
+	"\x0fCreatePauseRule\x12#.carillon.v1.CreatePauseRuleRequest\x1a$.carillon.v1.CreatePauseRuleResponse\"Mڙ*1\b\x05\x10\x06\x1a\vrule.tenant*\x0fpause/{rule.id}0\x01b\arule.idp\x01x\x01\x82\xd3\xe4\x93\x02\x12:\x04rule\"\n" +
+	"/v1/pauses\x12\x80\x01\n" +
+	"\fGetPauseRule\x12 .carillon.v1.GetPauseRuleRequest\x1a!.carillon.v1.GetPauseRuleResponse\"+ڙ*\n" +
+	"\b\x02\x10\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x17b\x04rule\x12\x0f/v1/pauses/{id}\x12{\n" +
+	"\x0eListPauseRules\x12\".carillon.v1.ListPauseRulesRequest\x1a#.carillon.v1.ListPauseRulesResponse\" ڙ*\n" +
+	"\b\x02\x10\x01P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/pauses\x12\x85\x01\n" +
+	"\x0fDeletePauseRule\x12#.carillon.v1.DeletePauseRuleRequest\x1a$.carillon.v1.DeletePauseRuleResponse\"'ڙ*\f\b\x05\x10\x0e0\x01P\x02p\x01x\x01\x82\xd3\xe4\x93\x02\x11*\x0f/v1/pauses/{id}\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_pause_service_proto_rawDescOnce sync.Once

@@ -1609,17 +1609,18 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10expected_version\x18\x02 \x01(\x04R\x0fexpectedVersion\"<\n" +
 	"\x13DeleteQueueResponse\x12%\n" +
-	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xd2\x05\n" +
-	"\fQueueService\x12\x97\x01\n" +
-	"\vCreateQueue\x12\x1f.carillon.v1.CreateQueueRequest\x1a .carillon.v1.CreateQueueResponse\"Eڙ*(\b\x05\x10\x06\"\n" +
-	"queue.name*\x12queue/{queue.name}0\x01P\x01\x82\xd3\xe4\x93\x02\x13:\x05queue\"\n" +
-	"/v1/queues\x12\x87\x01\n" +
-	"\bGetQueue\x12\x1c.carillon.v1.GetQueueRequest\x1a\x1d.carillon.v1.GetQueueResponse\">ڙ*\x1a\b\x02\x10\a\"\x04name*\fqueue/{name}P\x01\x82\xd3\xe4\x93\x02\x1ab\x05queue\x12\x11/v1/queues/{name}\x12k\n" +
+	"\x0epending_shards\x18\x01 \x03(\rR\rpendingShards2\xed\x05\n" +
+	"\fQueueService\x12\x9b\x01\n" +
+	"\vCreateQueue\x12\x1f.carillon.v1.CreateQueueRequest\x1a .carillon.v1.CreateQueueResponse\"Iڙ*,\b\x05\x10\x06\"\n" +
+	"queue.name*\x12queue/{queue.name}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x13:\x05queue\"\n" +
+	"/v1/queues\x12\x8b\x01\n" +
+	"\bGetQueue\x12\x1c.carillon.v1.GetQueueRequest\x1a\x1d.carillon.v1.GetQueueResponse\"Bڙ*\x1e\b\x02\x10\a\"\x04name*\fqueue/{name}P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1ab\x05queue\x12\x11/v1/queues/{name}\x12o\n" +
 	"\n" +
-	"ListQueues\x12\x1e.carillon.v1.ListQueuesRequest\x1a\x1f.carillon.v1.ListQueuesResponse\"\x1cڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/queues\x12\xa2\x01\n" +
-	"\vUpdateQueue\x12\x1f.carillon.v1.UpdateQueueRequest\x1a .carillon.v1.UpdateQueueResponse\"Pڙ*,\b\x05\x10\x06\"\x04name*\fqueue/{name}0\x01j\x10expected_version\x82\xd3\xe4\x93\x02\x1a:\x05queue2\x11/v1/queues/{name}\x12\x8b\x01\n" +
-	"\vDeleteQueue\x12\x1f.carillon.v1.DeleteQueueRequest\x1a .carillon.v1.DeleteQueueResponse\"9ڙ*\x1c\b\x05\x10\x06\"\x04name*\fqueue/{name}0\x01P\x02\x82\xd3\xe4\x93\x02\x13*\x11/v1/queues/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"ListQueues\x12\x1e.carillon.v1.ListQueuesRequest\x1a\x1f.carillon.v1.ListQueuesResponse\" ڙ*\n" +
+	"\b\x02\x10\x01P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\f\x12\n" +
+	"/v1/queues\x12\xa6\x01\n" +
+	"\vUpdateQueue\x12\x1f.carillon.v1.UpdateQueueRequest\x1a .carillon.v1.UpdateQueueResponse\"Tڙ*0\b\x05\x10\x06\"\x04name*\fqueue/{name}0\x01j\x10expected_versionp\x01x\x01\x82\xd3\xe4\x93\x02\x1a:\x05queue2\x11/v1/queues/{name}\x12\x8f\x01\n" +
+	"\vDeleteQueue\x12\x1f.carillon.v1.DeleteQueueRequest\x1a .carillon.v1.DeleteQueueResponse\"=ڙ* \b\x05\x10\x06\"\x04name*\fqueue/{name}0\x01P\x02p\x01x\x01\x82\xd3\xe4\x93\x02\x13*\x11/v1/queues/{name}\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_queue_service_proto_rawDescOnce sync.Once

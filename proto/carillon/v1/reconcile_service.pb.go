@@ -802,9 +802,9 @@ const file_carillon_v1_reconcile_service_proto_rawDesc = "" +
 	"$RECONCILE_UNKNOWN_REASON_JOB_CHANGED\x10\x04\x12&\n" +
 	"\"RECONCILE_UNKNOWN_REASON_TIME_ZONE\x10\x05\x12$\n" +
 	" RECONCILE_UNKNOWN_REASON_BACKLOG\x10\x06\x12*\n" +
-	"&RECONCILE_UNKNOWN_REASON_NOT_PERMITTED\x10\a2\xa0\x01\n" +
-	"\x10ReconcileService\x12\x85\x01\n" +
-	"\tReconcile\x12\x1d.carillon.v1.ReconcileRequest\x1a\x1e.carillon.v1.ReconcileResponse\"9ڙ*\x1b\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\x04jobsP\x01\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/reconciliation\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"&RECONCILE_UNKNOWN_REASON_NOT_PERMITTED\x10\a2\xa4\x01\n" +
+	"\x10ReconcileService\x12\x89\x01\n" +
+	"\tReconcile\x12\x1d.carillon.v1.ReconcileRequest\x1a\x1e.carillon.v1.ReconcileResponse\"=ڙ*\x1f\b\x02\x10\x02\x1a\x06tenant\"\x05queue*\x04jobsP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/reconciliation\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_reconcile_service_proto_rawDescOnce sync.Once

@@ -613,11 +613,11 @@ const file_carillon_v1_repair_service_proto_rawDesc = "" +
 	" REPAIR_STEP_KIND_REBUILD_REPLICA\x10\x01\x12 \n" +
 	"\x1cREPAIR_STEP_KIND_DERIVE_ROWS\x10\x02\x12$\n" +
 	" REPAIR_STEP_KIND_CORRECT_COUNTER\x10\x03\x12!\n" +
-	"\x1dREPAIR_STEP_KIND_DISCARD_ROWS\x10\x042\xb0\x02\n" +
-	"\rRepairService\x12\x84\x01\n" +
+	"\x1dREPAIR_STEP_KIND_DISCARD_ROWS\x10\x042\xb8\x02\n" +
+	"\rRepairService\x12\x88\x01\n" +
 	"\n" +
-	"PlanRepair\x12\x1e.carillon.v1.PlanRepairRequest\x1a\x1f.carillon.v1.PlanRepairResponse\"5ڙ*\x0f\b\x05\x10\x06*\aclusterP\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/cluster/repair/plan\x12\x90\x01\n" +
-	"\vApplyRepair\x12\x1f.carillon.v1.ApplyRepairRequest\x1a .carillon.v1.ApplyRepairResponse\">ڙ*\x17\b\x06\x10\x06*\rshard/{shard}0\x06P\x01\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/cluster/repair/apply\x1a\x05ؙ*\x80\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"PlanRepair\x12\x1e.carillon.v1.PlanRepairRequest\x1a\x1f.carillon.v1.PlanRepairResponse\"9ڙ*\x13\b\x05\x10\x06*\aclusterP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1c:\x01*\"\x17/v1/cluster/repair/plan\x12\x94\x01\n" +
+	"\vApplyRepair\x12\x1f.carillon.v1.ApplyRepairRequest\x1a .carillon.v1.ApplyRepairResponse\"Bڙ*\x1b\b\x06\x10\x06*\rshard/{shard}0\x06P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/cluster/repair/apply\x1a\x05ؙ*\x80\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_repair_service_proto_rawDescOnce sync.Once

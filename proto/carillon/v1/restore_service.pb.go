@@ -711,10 +711,10 @@ const file_carillon_v1_restore_service_proto_rawDesc = "" +
 	"\x15QUARANTINE_STATE_NONE\x10\x01\x12 \n" +
 	"\x1cQUARANTINE_STATE_QUARANTINED\x10\x02\x12\x1e\n" +
 	"\x1aQUARANTINE_STATE_RELEASING\x10\x03\x12\x1d\n" +
-	"\x19QUARANTINE_STATE_RELEASED\x10\x042\xb7\x02\n" +
-	"\x0eRestoreService\x12\x81\x01\n" +
-	"\rGetQuarantine\x12!.carillon.v1.GetQuarantineRequest\x1a\".carillon.v1.GetQuarantineResponse\")ڙ*\x0f\b\x05\x10\x06*\aclusterP\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/quarantine\x12\x9a\x01\n" +
-	"\x11ReleaseQuarantine\x12%.carillon.v1.ReleaseQuarantineRequest\x1a&.carillon.v1.ReleaseQuarantineResponse\"6ڙ*\x11\b\x06\x10\x06*\acluster0\x06P\x01\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/quarantine/release\x1a\x04ؙ*\x04BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x19QUARANTINE_STATE_RELEASED\x10\x042\xbf\x02\n" +
+	"\x0eRestoreService\x12\x85\x01\n" +
+	"\rGetQuarantine\x12!.carillon.v1.GetQuarantineRequest\x1a\".carillon.v1.GetQuarantineResponse\"-ڙ*\x13\b\x05\x10\x06*\aclusterP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/quarantine\x12\x9e\x01\n" +
+	"\x11ReleaseQuarantine\x12%.carillon.v1.ReleaseQuarantineRequest\x1a&.carillon.v1.ReleaseQuarantineResponse\":ڙ*\x15\b\x06\x10\x06*\acluster0\x06P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/quarantine/release\x1a\x04ؙ*\x04BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_restore_service_proto_rawDescOnce sync.Once

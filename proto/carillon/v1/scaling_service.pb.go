@@ -159,9 +159,9 @@ const file_carillon_v1_scaling_service_proto_rawDesc = "" +
 	"\n" +
 	"\b_runningB\f\n" +
 	"\n" +
-	"_startable2\xac\x01\n" +
-	"\x0eScalingService\x12\x99\x01\n" +
-	"\x0eGetQueueDemand\x12\".carillon.v1.GetQueueDemandRequest\x1a#.carillon.v1.GetQueueDemandResponse\">ڙ*\x1a\b\x02\x10\x06\"\x04name*\fqueue/{name}P\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/queues/{name}/demandBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"_startable2\xb7\x01\n" +
+	"\x0eScalingService\x12\x9d\x01\n" +
+	"\x0eGetQueueDemand\x12\".carillon.v1.GetQueueDemandRequest\x1a#.carillon.v1.GetQueueDemandResponse\"Bڙ*\x1e\b\x02\x10\x06\"\x04name*\fqueue/{name}P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/queues/{name}/demand\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_scaling_service_proto_rawDescOnce sync.Once

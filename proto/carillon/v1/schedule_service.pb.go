@@ -760,10 +760,11 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\x15FIRE_RULE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12FIRE_RULE_AS_NAMED\x10\x01\x12\x15\n" +
 	"\x11FIRE_RULE_SHIFTED\x10\x02\x12\x1e\n" +
-	"\x1aFIRE_RULE_SECOND_OF_REPEAT\x10\x032\xab\x02\n" +
-	"\x0fScheduleService\x12\x8a\x01\n" +
-	"\x0fPreviewSchedule\x12#.carillon.v1.PreviewScheduleRequest\x1a$.carillon.v1.PreviewScheduleResponse\",ڙ*\b\b\x02\x10\x01@\x01P\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/schedules:preview\x12\x8a\x01\n" +
-	"\x0fListZoneChanges\x12#.carillon.v1.ListZoneChangesRequest\x1a$.carillon.v1.ListZoneChangesResponse\",ڙ*\x06\b\x02\x10\x05P\x01\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/schedules/zone-changesBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x1aFIRE_RULE_SECOND_OF_REPEAT\x10\x032\xba\x02\n" +
+	"\x0fScheduleService\x12\x8e\x01\n" +
+	"\x0fPreviewSchedule\x12#.carillon.v1.PreviewScheduleRequest\x1a$.carillon.v1.PreviewScheduleResponse\"0ڙ*\f\b\x02\x10\x01@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/schedules:preview\x12\x8e\x01\n" +
+	"\x0fListZoneChanges\x12#.carillon.v1.ListZoneChangesRequest\x1a$.carillon.v1.ListZoneChangesResponse\"0ڙ*\n" +
+	"\b\x02\x10\x05P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/schedules/zone-changes\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_schedule_service_proto_rawDescOnce sync.Once

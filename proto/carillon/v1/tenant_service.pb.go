@@ -1101,13 +1101,14 @@ const file_carillon_v1_tenant_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10expected_version\x18\x02 \x01(\x04R\x0fexpectedVersion\"=\n" +
 	"\x14DeleteTenantResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xd0\x05\n" +
-	"\rTenantService\x12\x92\x01\n" +
-	"\fCreateTenant\x12 .carillon.v1.CreateTenantRequest\x1a!.carillon.v1.CreateTenantResponse\"=ڙ*\x1e\b\x05\x10\x06*\x14tenant/{tenant.name}0\x01P\x01\x82\xd3\xe4\x93\x02\x15:\x06tenant\"\v/v1/tenants\x12\x86\x01\n" +
-	"\tGetTenant\x12\x1d.carillon.v1.GetTenantRequest\x1a\x1e.carillon.v1.GetTenantResponse\":ڙ*\x14\b\x02\x10\x03\x1a\x04name*\x06tenantP\x01\x82\xd3\xe4\x93\x02\x1cb\x06tenant\x12\x12/v1/tenants/{name}\x12o\n" +
-	"\vListTenants\x12\x1f.carillon.v1.ListTenantsRequest\x1a .carillon.v1.ListTenantsResponse\"\x1dڙ*\x06\b\x02\x10\x01P\x01\x82\xd3\xe4\x93\x02\r\x12\v/v1/tenants\x12\xa2\x01\n" +
-	"\fUpdateTenant\x12 .carillon.v1.UpdateTenantRequest\x1a!.carillon.v1.UpdateTenantResponse\"Mڙ*'\b\x05\x10\x06*\rtenant/{name}0\x01j\x10expected_version\x82\xd3\xe4\x93\x02\x1c:\x06tenant2\x12/v1/tenants/{name}\x12\x8a\x01\n" +
-	"\fDeleteTenant\x12 .carillon.v1.DeleteTenantRequest\x1a!.carillon.v1.DeleteTenantResponse\"5ڙ*\x17\b\x06\x10\x06*\rtenant/{name}0\x03P\x01\x82\xd3\xe4\x93\x02\x14*\x12/v1/tenants/{name}BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task2\xeb\x05\n" +
+	"\rTenantService\x12\x96\x01\n" +
+	"\fCreateTenant\x12 .carillon.v1.CreateTenantRequest\x1a!.carillon.v1.CreateTenantResponse\"Aڙ*\"\b\x05\x10\x06*\x14tenant/{tenant.name}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x15:\x06tenant\"\v/v1/tenants\x12\x8a\x01\n" +
+	"\tGetTenant\x12\x1d.carillon.v1.GetTenantRequest\x1a\x1e.carillon.v1.GetTenantResponse\">ڙ*\x18\b\x02\x10\x03\x1a\x04name*\x06tenantP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1cb\x06tenant\x12\x12/v1/tenants/{name}\x12s\n" +
+	"\vListTenants\x12\x1f.carillon.v1.ListTenantsRequest\x1a .carillon.v1.ListTenantsResponse\"!ڙ*\n" +
+	"\b\x02\x10\x01P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\r\x12\v/v1/tenants\x12\xa6\x01\n" +
+	"\fUpdateTenant\x12 .carillon.v1.UpdateTenantRequest\x1a!.carillon.v1.UpdateTenantResponse\"Qڙ*+\b\x05\x10\x06*\rtenant/{name}0\x01j\x10expected_versionp\x01x\x01\x82\xd3\xe4\x93\x02\x1c:\x06tenant2\x12/v1/tenants/{name}\x12\x8e\x01\n" +
+	"\fDeleteTenant\x12 .carillon.v1.DeleteTenantRequest\x1a!.carillon.v1.DeleteTenantResponse\"9ڙ*\x1b\b\x06\x10\x06*\rtenant/{name}0\x03P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x14*\x12/v1/tenants/{name}\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_tenant_service_proto_rawDescOnce sync.Once

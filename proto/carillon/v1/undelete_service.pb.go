@@ -305,10 +305,10 @@ var File_carillon_v1_undelete_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_undelete_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/undelete_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\"Z\n" +
+	"\"carillon/v1/undelete_service.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\"|\n" +
 	"\x13UndeleteJobsRequest\x12\x16\n" +
-	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
-	"\x04jobs\x18\x02 \x03(\fR\x04jobs\x12\x17\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x124\n" +
+	"\x04jobs\x18\x02 \x03(\fB \xe2\x99*\x1ccarillon.storage.v1.SavedJobR\x04jobs\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"t\n" +
 	"\x14UndeleteJobsResponse\x125\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.carillon.v1.UndeleteResultR\aresults\x12%\n" +
@@ -327,9 +327,9 @@ const file_carillon_v1_undelete_service_proto_rawDesc = "" +
 	"\x1aUNDELETE_OUTCOME_RECREATED\x10\x03\x12\x1c\n" +
 	"\x18UNDELETE_OUTCOME_EXPIRED\x10\x04\x12\x19\n" +
 	"\x15UNDELETE_OUTCOME_BUSY\x10\x05\x12\x1c\n" +
-	"\x18UNDELETE_OUTCOME_REFUSED\x10\x062\xa6\x01\n" +
-	"\x0fUndeleteService\x12\x8b\x01\n" +
-	"\fUndeleteJobs\x12 .carillon.v1.UndeleteJobsRequest\x1a!.carillon.v1.UndeleteJobsResponse\"6ڙ*\x1b\b\x06\x10\x06*\x0ftenant/{tenant}0\x068\x04P\x01\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/undelete\x1a\x05ؙ*\x80@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x18UNDELETE_OUTCOME_REFUSED\x10\x062\xaa\x01\n" +
+	"\x0fUndeleteService\x12\x8f\x01\n" +
+	"\fUndeleteJobs\x12 .carillon.v1.UndeleteJobsRequest\x1a!.carillon.v1.UndeleteJobsResponse\":ڙ*\x1f\b\x06\x10\x06*\x0ftenant/{tenant}0\x068\x04P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/undelete\x1a\x05ؙ*\x80@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_undelete_service_proto_rawDescOnce sync.Once

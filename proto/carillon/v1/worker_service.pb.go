@@ -2069,13 +2069,15 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x1cHEARTBEAT_STATUS_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13HEARTBEAT_STATUS_OK\x10\x01\x12%\n" +
 	"!HEARTBEAT_STATUS_CANCEL_REQUESTED\x10\x02\x12\x19\n" +
-	"\x15HEARTBEAT_STATUS_LOST\x10\x032\xa3\x05\n" +
-	"\rWorkerService\x12n\n" +
-	"\x05Claim\x12\x19.carillon.v1.ClaimRequest\x1a\x1a.carillon.v1.ClaimResponse\".ڙ*\x0e\b\x04\x10\x0fZ\bclaim_id\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/workers/claim\x12x\n" +
-	"\tHeartbeat\x12\x1d.carillon.v1.HeartbeatRequest\x1a\x1e.carillon.v1.HeartbeatResponse\",ڙ*\b\b\x04\x10\x10H\x01P\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/workers/heartbeat\x12t\n" +
-	"\bComplete\x12\x1c.carillon.v1.CompleteRequest\x1a\x1d.carillon.v1.CompleteResponse\"+ڙ*\b\b\x04\x10\x10H\x01P\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/workers/complete\x12\x99\x01\n" +
-	"\x12HeartbeatExecution\x12&.carillon.v1.HeartbeatExecutionRequest\x1a'.carillon.v1.HeartbeatExecutionResponse\"2ڙ*\x06\b\x04\x10\x10P\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/executions/{id}/heartbeat\x12\x95\x01\n" +
-	"\x11CompleteExecution\x12%.carillon.v1.CompleteExecutionRequest\x1a&.carillon.v1.CompleteExecutionResponse\"1ڙ*\x06\b\x04\x10\x10P\x01\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/executions/{id}/completeBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x15HEARTBEAT_STATUS_LOST\x10\x032\xbd\x05\n" +
+	"\rWorkerService\x12r\n" +
+	"\x05Claim\x12\x19.carillon.v1.ClaimRequest\x1a\x1a.carillon.v1.ClaimResponse\"2ڙ*\x12\b\x04\x10\x0fZ\bclaim_idp\x04x\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/workers/claim\x12|\n" +
+	"\tHeartbeat\x12\x1d.carillon.v1.HeartbeatRequest\x1a\x1e.carillon.v1.HeartbeatResponse\"0ڙ*\f\b\x04\x10\x10H\x01P\x01p\x04x\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/workers/heartbeat\x12x\n" +
+	"\bComplete\x12\x1c.carillon.v1.CompleteRequest\x1a\x1d.carillon.v1.CompleteResponse\"/ڙ*\f\b\x04\x10\x10H\x01P\x01p\x04x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/workers/complete\x12\x9d\x01\n" +
+	"\x12HeartbeatExecution\x12&.carillon.v1.HeartbeatExecutionRequest\x1a'.carillon.v1.HeartbeatExecutionResponse\"6ڙ*\n" +
+	"\b\x04\x10\x10P\x01p\x04x\x01\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/executions/{id}/heartbeat\x12\x99\x01\n" +
+	"\x11CompleteExecution\x12%.carillon.v1.CompleteExecutionRequest\x1a&.carillon.v1.CompleteExecutionResponse\"5ڙ*\n" +
+	"\b\x04\x10\x10P\x01p\x04x\x01\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/executions/{id}/complete\x1a\x04\xe0\x99*\x01BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_worker_service_proto_rawDescOnce sync.Once

@@ -167,6 +167,9 @@ func (k *kit) update(c *cli.Context, requested step, l layout, isRestore bool) e
 		if err := k.retireClusterSecret(); err != nil {
 			return err
 		}
+		if err := k.ensureAdminToken(); err != nil {
+			return err
+		}
 	}
 	if err := k.trust.save(k.dir); err != nil {
 		return err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
@@ -22,12 +21,16 @@ func currentHome(ctx context.Context, dir string, l layout, print output.Notices
 	if err != nil {
 		return "", err
 	}
+	explicit := fmt.Sprintf("add region=%s or region=%s to each new node", l.Region, l.StandbyRegion)
+	if k.adminToken() == "" {
+		return "", fmt.Errorf("the kit's admin token has been retired, so it cannot read the current home; %s", explicit)
+	}
 	authorities, err := certs.ParsePool(k.trust.bothAuthorities())
 	if err != nil {
 		return "", err
 	}
 	options := []client.Option{
-		client.WithTLS(&tls.Config{RootCAs: authorities}), client.WithToken(strings.TrimSpace(string(k.files[tokenFile]))),
+		client.WithTLS(&tls.Config{RootCAs: authorities}), client.WithToken(k.adminToken()),
 		client.WithTimeout(contactTimeout),
 	}
 	nodes := l.members()
@@ -44,7 +47,6 @@ func currentHome(ctx context.Context, dir string, l layout, print output.Notices
 			latest = regions
 		}
 	}
-	explicit := fmt.Sprintf("add region=%s or region=%s to each new node", l.Region, l.StandbyRegion)
 	refusal := slices.IndexFunc(errs, func(err error) bool {
 		return errors.Is(err, client.ErrUnauthenticated) || errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrTLS)
 	})

@@ -169,15 +169,15 @@ func openKit(ctx context.Context, dir string) (_ *kit, err error) {
 	if k.recipient = keys.PublicKey(); k.recipient == "" {
 		return nil, fmt.Errorf("the first key in %s must be an age identity, because the nodes get only its public key", k.path(archiveKeyFile))
 	}
-	k.files[settingsFile], err = usertext.ReadFile(k.path(settingsFile), maxFileBytes)
-	if err != nil {
-		return nil, damagedKit(err)
-	}
-	for _, name := range nodeFiles {
-		k.files[name], err = readRequired(k.path(name))
+	for _, name := range []string{settingsFile, tokenFile} { // Both may be empty.
+		k.files[name], err = usertext.ReadFile(k.path(name), maxFileBytes)
 		if err != nil {
-			return nil, err
+			return nil, damagedKit(err)
 		}
+	}
+	k.files[dataKeyFile], err = readRequired(k.path(dataKeyFile))
+	if err != nil {
+		return nil, err
 	}
 	return k, k.readSettings(ctx)
 }

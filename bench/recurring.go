@@ -51,7 +51,7 @@ func newRecurringPlan(seed uint64, n int, queuePrefix string, r recurrence) *pla
 	return p
 }
 
-// spreadOf returns a job's jitter offset in milliseconds, as specified in docs/guides/schedules.md. It is implemented
+// spreadOf returns a job's jitter offset in milliseconds, as specified in docs/reference/edge-cases.md. It is implemented
 // independently here so that it checks the server.
 func spreadOf(id string, window time.Duration) int64 {
 	share, _ := bits.Mul64(xxhash.Sum64String("spread\x00"+id), uint64(window.Milliseconds()))

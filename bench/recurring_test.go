@@ -105,7 +105,7 @@ func TestRecurringPlanKnowsItsOccurrences(t *testing.T) {
 	}
 }
 
-// The values are those of docs/guides/schedules.md's formula, which package cron's test has, too.
+// The values are those of docs/reference/edge-cases.md's formula, which package cron's test has, too.
 func TestSpreadIsTheServers(t *testing.T) {
 	for id, want := range map[string]int64{"hello": 15_441, "hello2": 23_443} {
 		if got := spreadOf(id, time.Minute); got != want {

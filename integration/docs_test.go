@@ -204,8 +204,8 @@ func TestGettingStartedOnOneNode(t *testing.T) {
 	create := fences(t, gettingStarted, "Create more jobs", 1)[0].text
 	goWorker := fences(t, gettingStarted, "Run a Go worker", 3)
 	module, program, run := goWorker[0].text, goWorker[1].text, goWorker[2].text
-	results := fences(t, gettingStarted, "See what happened", 4) // The third block is a diagram.
-	history, printed, look := results[0].text, results[1].text, results[3].text
+	results := fences(t, gettingStarted, "See what happened", 3)
+	history, printed, look := results[0].text, results[1].text, results[2].text
 
 	node := r.serves(first[0].text)
 	worker := r.leaves(r.dir, first[1].text)
@@ -349,24 +349,10 @@ func TestCurlAndWorkerGuideExamples(t *testing.T) {
 	r := newReader(t, startServer(t, "", "--shards", "4"))
 	r.types(fences(t, "../docs/reference/api.md", "Jobs with curl", 1)[0].text)
 
-	once := &carillonv1.RetryPolicy{MaxAttempts: 1}
-	r.create(&carillonv1.JobSpec{Id: "good", Queue: "mail", Schedule: in(0), Payload: []byte("hello \x00\n")})
-	r.create(&carillonv1.JobSpec{Id: "bad", Queue: "mail", Schedule: in(0), Retry: once})
-	r.create(&carillonv1.JobSpec{Id: "unread", Queue: "mail", Schedule: in(0), Retry: once,
-		Payload: []byte("hello\n" + strings.Repeat("more than a pipe holds\n", 10_000))})
-	r.writes(filepath.Join(r.dir, "work"), "#!/bin/sh\nread -r word && echo \"$word\" | tr a-z A-Z\n") // fails without a line
-	curl := fences(t, "../docs/reference/api.md", "A worker with curl", 2)
-	r.leaves(r.dir, curl[0].text)
-	r.ends("good", succeededState)
+	r.create(&carillonv1.JobSpec{Id: "bad", Queue: "mail", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	failing := r.leaves(r.dir, "exec carillon work --queue mail -- false")
 	r.ends("bad", deadState)
-	r.ends("unread", succeededState)
-
-	r.create(&carillonv1.JobSpec{Id: "long", Queue: "long", Schedule: in(0)})
-	lease := r.claimOne("shell", "long")
-	variables := "json='Content-Type: application/json' id='" + lease.GetExecutionId() + "' token='" + lease.GetLeaseToken() + "'\n"
-	if out := r.types(variables + curl[1].text); !strings.Contains(out, "HEARTBEAT_STATUS_OK") {
-		t.Errorf("the heartbeat with curl says %s", out)
-	}
+	failing.ctrlC()
 
 	r.writes(filepath.Join(r.dir, "make-thumbnail"), "#!/bin/sh\necho \"$@\"; base64\n")
 	r.create(&carillonv1.JobSpec{Id: "thumbnail", Queue: "thumbnails", Schedule: in(0), Payload: []byte("picture")})

@@ -1,8 +1,8 @@
-import type { Delivery } from "./delivery.js";
-import { Interrupted } from "./execution.js";
+import { Interrupted } from "./attempt-errors.js";
 import { CarillonError, mayRepeat } from "./errors.js";
+import type { ExecutionDelivery } from "./execution.js";
 import { HeartbeatStatus, type HeartbeatResult } from "./gen/carillon/v1/worker_service_pb.js";
-import type { WorkerSetup } from "./worker.js";
+import type { WorkerSetup } from "./worker-setup.js";
 
 /** Bounds one call. */
 const maxBeats = 1000;
@@ -13,43 +13,43 @@ const maxFlushes = maxBeatProgress / (16 << 10);
 /** How far apart calls are that are made for new progress. */
 const progressMs = 1000;
 /** A beat without an answer is followed by the next so soon at the latest: the lease may end before that is due by its interval. */
-const afterSilence = (e: Delivery) => Math.max(interval(e) / 10, 1000);
+const afterSilence = (e: ExecutionDelivery) => Math.max(interval(e) / 10, 1000);
 
 /** A third of the lease: two beats may be lost. */
-export const interval = (e: Delivery) => e.leaseMs / 3;
+export const interval = (e: ExecutionDelivery) => e.leaseMs / 3;
 
 /** Keeps leases alive: one timer for all, and one call for those that are due at about the same time. */
 export class Beats {
   readonly #worker: WorkerSetup;
   /** Ends calls that are under way. */
   readonly #work: AbortSignal;
-  readonly #interrupt: (e: Delivery, reason: Interrupted) => void;
+  readonly #interrupt: (e: ExecutionDelivery, reason: Interrupted) => void;
   /** When the next beat of each is due, on the clock of performance.now. */
-  readonly #next = new Map<Delivery, number>();
+  readonly #next = new Map<ExecutionDelivery, number>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #timerAt = Infinity;
   /** When the next call goes that is made for new progress, or went: one for all that have some. */
   #progress = 0;
   /** Those whose last beat had no answer, because a node or their shard is away. */
-  readonly #silent = new Set<Delivery>();
+  readonly #silent = new Set<ExecutionDelivery>();
   /** The executions that wait to send their last progress, and the result of the latest batch of them. */
-  #unflushed: Delivery[] = [];
+  #unflushed: ExecutionDelivery[] = [];
   #flushed: Promise<CarillonError | undefined> = Promise.resolve(undefined);
 
-  constructor(worker: WorkerSetup, work: AbortSignal, interrupt: (e: Delivery, reason: Interrupted) => void) {
+  constructor(worker: WorkerSetup, work: AbortSignal, interrupt: (e: ExecutionDelivery, reason: Interrupted) => void) {
     this.#interrupt = interrupt;
     this.#worker = worker;
     this.#work = work;
     work.addEventListener("abort", () => clearTimeout(this.#timer));
   }
 
-  add(e: Delivery): void {
+  add(e: ExecutionDelivery): void {
     const at = performance.now() + interval(e) - e.guard.ageMs;
     this.#next.set(e, at);
     this.#arm(at);
   }
 
-  remove(e: Delivery): void {
+  remove(e: ExecutionDelivery): void {
     this.#next.delete(e);
     this.#silent.delete(e);
   }
@@ -61,7 +61,7 @@ export class Beats {
   }
 
   /** Makes the next beat of an execution due at a time, unless it is due earlier or its lease is over. */
-  expedite(e: Delivery, at: number): void {
+  expedite(e: ExecutionDelivery, at: number): void {
     if (at < (this.#next.get(e) ?? -Infinity)) {
       this.#next.set(e, at);
       this.#arm(at);
@@ -69,7 +69,7 @@ export class Beats {
   }
 
   /** Brings the beat of one forward that has new progress. */
-  soon(e: Delivery): void {
+  soon(e: ExecutionDelivery): void {
     const now = performance.now();
     if (!this.#next.has(e) || e.carrying) {
       return; // The end of that heartbeat sees to it.
@@ -81,9 +81,9 @@ export class Beats {
   }
 
   /** Sends the last progress of an attempt, together with that of others that end before the previous batch does. */
-  flush(e: Delivery): Promise<CarillonError | undefined> {
+  flush(e: ExecutionDelivery): Promise<CarillonError | undefined> {
     if (this.#unflushed.length === 0 || this.#unflushed.length === maxFlushes) {
-      const batch: Delivery[] = (this.#unflushed = []);
+      const batch: ExecutionDelivery[] = (this.#unflushed = []);
       this.#flushed = this.#flushed.then(async () => {
         for (let busy; (busy = batch.find((one) => one.carrying)); ) {
           await busy.carrying;
@@ -108,7 +108,7 @@ export class Beats {
   #beatDue(): void {
     this.#timerAt = Infinity;
     const now = performance.now();
-    const due: Delivery[] = [];
+    const due: ExecutionDelivery[] = [];
     for (const [e, at] of this.#next) {
       if (e.guard.isSettled) {
         this.remove(e);
@@ -128,7 +128,7 @@ export class Beats {
    * Sends one heartbeat for several, and says why some had no answer. One at a time carries an execution's progress, so that none
    * is overtaken by an older one.
    */
-  async beat(executions: Delivery[]): Promise<CarillonError | undefined> {
+  async beat(executions: ExecutionDelivery[]): Promise<CarillonError | undefined> {
     const carried = whoseTurn(executions);
     const news = executions.map((e) => (carried.has(e) ? e.news : undefined));
     const call = this.#send(executions, news);
@@ -144,7 +144,7 @@ export class Beats {
   }
 
   /** Makes the call. It ends before the next one is due, unless that is brought forward; if it fails the leases are as they were. */
-  async #send(executions: Delivery[], news: (Uint8Array | undefined)[]): Promise<CarillonError | undefined> {
+  async #send(executions: ExecutionDelivery[], news: (Uint8Array | undefined)[]): Promise<CarillonError | undefined> {
     const { carillon, config } = this.#worker;
     const items = executions.map((e, i) => ({
       executionId: e.id,
@@ -156,7 +156,7 @@ export class Beats {
     const sentAt = performance.now();
     try {
       const answer = await carillon.workers.heartbeat({ worker: config.name, items }, { signal: this.#work, timeoutMs });
-      const silent: Delivery[] = [];
+      const silent: ExecutionDelivery[] = [];
       let error: CarillonError | undefined;
       answer.results.forEach((result, i) => {
         const failed = result.error && CarillonError.fromItem(result.error);
@@ -177,7 +177,7 @@ export class Beats {
   }
 
   /** Notes which executions of a call had no answer, and brings their next beat forward. An outage is told once, and its end. */
-  #heard(executions: Delivery[], silent: Delivery[], error: unknown): void {
+  #heard(executions: ExecutionDelivery[], silent: ExecutionDelivery[], error: unknown): void {
     if (this.#work.aborted) {
       return;
     }
@@ -200,7 +200,7 @@ export class Beats {
   }
 
   /** Does what the answer to a heartbeat asks for. */
-  #beaten(e: Delivery, result: HeartbeatResult, news: Uint8Array | undefined, sentAt: number): void {
+  #beaten(e: ExecutionDelivery, result: HeartbeatResult, news: Uint8Array | undefined, sentAt: number): void {
     if (result.error) {
       this.#worker.config.logger.warn("heartbeat refused", { ...e.logFields, error: CarillonError.fromItem(result.error) });
       return;
@@ -221,8 +221,8 @@ export class Beats {
 }
 
 /** Those whose progress a call takes along. Its room goes to those that had none for longest. */
-function whoseTurn(executions: Delivery[]): Set<Delivery> {
-  const carried = new Set<Delivery>();
+function whoseTurn(executions: ExecutionDelivery[]): Set<ExecutionDelivery> {
+  const carried = new Set<ExecutionDelivery>();
   let room = maxBeatProgress;
   for (const e of [...executions].sort((a, b) => a.lastCarried - b.lastCarried)) {
     if (e.news !== undefined && !e.carrying && e.news.length <= room) {

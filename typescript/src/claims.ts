@@ -1,8 +1,8 @@
 import type { ContextValues } from "@connectrpc/connect";
 import type { Beats } from "./beats.js";
-import type { Delivery } from "./delivery.js";
 import { isFinal } from "./errors.js";
 import type { Exchanger } from "./exchange.js";
+import type { ExecutionDelivery } from "./execution.js";
 import type { ClaimResponse, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import type { Platform } from "./platform.js";
 import { isLastChance, Prefetch } from "./prefetch.js";
@@ -10,7 +10,7 @@ import { newKey, retryingKey, tryMs } from "./retry.js";
 import { homeKey } from "./spread.js";
 import { StallDetector } from "./stall.js";
 import { backoff, proxySafeWaitMs, sleep } from "./time.js";
-import type { WorkerSetup } from "./worker.js";
+import type { WorkerSetup } from "./worker-setup.js";
 
 /** How long a busy worker waits for more slots to become free, so that it does not claim for them one by one. */
 const gatherMs = 10;
@@ -25,11 +25,11 @@ export interface Slots {
   taken(): number;
   /** Sets the one function that is called when a slot becomes free, and when the run is told to stop. */
   onFreed(listener: () => void): void;
-  accept(lease: Lease, claimSentAt: number): Delivery;
+  accept(lease: Lease, claimSentAt: number): ExecutionDelivery;
   /** Starts as many of the executions as have a free slot, and keeps the others for later. */
-  enqueue(claimed: Delivery[]): Promise<void>;
+  enqueue(claimed: ExecutionDelivery[]): Promise<void>;
   /** Gives back an execution without starting it. */
-  release(e: Delivery): void;
+  release(e: ExecutionDelivery): void;
   /** Makes the run wait for a promise before it ends. */
   track(promise: Promise<void>): void;
 }
@@ -126,9 +126,9 @@ export class Claims {
   }
 
   /** Releases the last attempts that would have to wait for a slot, and returns the other executions. */
-  #releaseLastChances(claimed: Delivery[]): Delivery[] {
+  #releaseLastChances(claimed: ExecutionDelivery[]): ExecutionDelivery[] {
     const free = this.#worker.config.concurrency - this.#slots.taken();
-    const kept: Delivery[] = [];
+    const kept: ExecutionDelivery[] = [];
     for (const e of claimed) {
       if (kept.length >= free && isLastChance(e.lease)) {
         this.#exchanger.follow(false);

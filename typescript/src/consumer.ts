@@ -1,7 +1,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
+import { NonRetryable, RetryAfter } from "./attempt-errors.js";
 import type { Carillon } from "./client.js";
 import { CarillonError, Code, isFinal } from "./errors.js";
-import { NonRetryable, RetryAfter } from "./execution.js";
 import type {
   Event,
   EventConsumer,

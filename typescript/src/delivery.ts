@@ -1,20 +1,34 @@
 /** The library's own state of an execution. Middleware and handlers never see it, so they can store any name on the `Execution`. */
 import { durationMs } from "@bufbuild/protobuf/wkt";
-import type { Journal } from "./durable/journal.js";
+import type { Interrupted } from "./attempt-errors.js";
 import type { HandlerScope } from "./durable/store.js";
-import type { Execution, Interrupted } from "./execution.js";
 import type { ListItemsResponse } from "./gen/carillon/v1/step_service_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
-import { deliveryKey, linesKey } from "./keys.js";
+import { linesKey } from "./keys.js";
 import type { AttemptLog, LogLines } from "./logs.js";
 import { unguarded, type GuardedLease } from "./platform.js";
 import type { SentryScopes, SentrySink } from "./sentry.js";
 import type { Countdown } from "./timeout.js";
 
-/** One delivery of an execution to a worker, from the claim until its outcome is reported. */
-export class Delivery {
+/** The fields of an `Execution` that the library reads. */
+interface ExecutionFields {
+  readonly headers: Readonly<Record<string, string>>;
+  readonly step: string | undefined;
+  readonly contentType: string;
+}
+
+/** The part of a `Journal` that a delivery reads. */
+interface JournalStatus {
+  readonly calls: { readonly isSuspended: boolean };
+}
+
+/**
+ * One delivery of an execution to a worker, from the claim until its outcome is reported. `Execution` and `Journal` are built on this
+ * class, so it takes their types as parameters. Code that needs the whole of either uses `ExecutionDelivery`.
+ */
+export class Delivery<E extends ExecutionFields = ExecutionFields, J extends JournalStatus = JournalStatus> {
   /** What the handler receives. */
-  readonly execution: Execution;
+  readonly execution: E;
   readonly lease: Lease;
   readonly id: string;
   readonly attempt: number;
@@ -56,9 +70,9 @@ export class Delivery {
   listItems: (step: string, pageToken: string) => Promise<ListItemsResponse> = () =>
     Promise.reject(new TypeError("items: the execution does not come from a worker; in a test, use the server of /testing"));
   /** Is set by the first durable call. */
-  journal: Journal | undefined;
+  journal: J | undefined;
   /** Is set while a worker runs the handler. */
-  newJournal: (() => Journal) | undefined;
+  newJournal: (() => J) | undefined;
   /** Is unset on a platform other than Node.js. */
   scope: HandlerScope | undefined;
   /** Ends the call of the handler with an error, without waiting for it. */
@@ -74,7 +88,7 @@ export class Delivery {
   /** When the latest claim or heartbeat that the server accepted was sent, on the clock of performance.now. */
   renewedAt = 0;
 
-  constructor(execution: Execution, lease: Lease, log: AttemptLog) {
+  constructor(execution: E, lease: Lease, log: AttemptLog) {
     this.execution = execution;
     this.lease = lease;
     this.id = lease.executionId;
@@ -101,17 +115,7 @@ export class Delivery {
     this.uncountedAttempts = this.attempt - 1;
   }
 
-  openJournal(): Journal | undefined {
+  openJournal(): J | undefined {
     return (this.journal ??= this.newJournal?.());
   }
-}
-
-/** Returns undefined for an object that a test passes in place of an execution. */
-export function deliveryOf(execution: Execution): Delivery | undefined {
-  return execution[deliveryKey];
-}
-
-/** Returns the logger of the worker that runs an execution. */
-export function loggerOf(execution: Execution): Pick<Console, "warn"> {
-  return deliveryOf(execution)?.logger ?? console;
 }

@@ -1,7 +1,8 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampDate } from "@bufbuild/protobuf/wkt";
+import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
-import { Delivery, loggerOf } from "./delivery.js";
+import { Delivery } from "./delivery.js";
 import type { Journal } from "./durable/journal.js";
 import type { Child, OutcomeOf, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
 import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
@@ -14,64 +15,6 @@ import { revealSubclassMembers } from "./subclass.js";
 
 /** What setProgress takes at most, in bytes. */
 const maxProgress = 16 << 10;
-
-/** Thrown by a handler: no further attempt can help, the execution becomes a dead letter at once. */
-export class NonRetryable extends Error {
-  override readonly name = "NonRetryable";
-}
-
-/** Thrown by a handler: it failed, and the next attempt comes after so many milliseconds, at most 7 days. */
-export class RetryAfter extends Error {
-  override readonly name = "RetryAfter";
-  readonly delayMs: number;
-
-  constructor(delayMs: number, message: string, options?: ErrorOptions) {
-    super(message, options);
-    this.delayMs = delayMs;
-  }
-}
-
-/**
- * Thrown by a handler: nothing failed, but it is not the time yet. The next attempt comes at a time, or after so many
- * milliseconds by the server's clock. It never makes a dead letter. A time in the past is at once.
- */
-export class Snooze extends Error {
-  override readonly name = "Snooze";
-  readonly until: Date | number;
-
-  constructor(until: Date | number) {
-    super("snoozed");
-    this.until = until;
-  }
-}
-
-/** Thrown by a handler: the execution is given back as if it had not been claimed, the attempt is not counted. */
-export class Release extends Error {
-  override readonly name = "Release";
-}
-
-/** Why a handler's signal was aborted: it is the signal's `reason`. */
-export class Interrupted extends Error {
-  override readonly name = "Interrupted";
-  /**
-   * `lost`: the server has given the execution to another, or it has ended. `cancelled`: somebody cancelled it. `shutdown`:
-   * the worker stops and its grace is over; an error thrown now gives the execution back uncounted.
-   */
-  readonly why: "lost" | "cancelled" | "shutdown";
-
-  constructor(why: "lost" | "cancelled" | "shutdown") {
-    super({ lost: "lease is lost", cancelled: "execution is cancelled", shutdown: "worker stops" }[why]);
-    this.why = why;
-  }
-}
-
-/** The signal's reason when the attempt has reached its time limit. Its `why` is `lost`. */
-export class TimedOut extends Interrupted {
-  constructor() {
-    super("lost");
-    this.message = "attempt timed out";
-  }
-}
 
 /** The outcome of one item of a step. A step without `forEach` has one. */
 export interface StepItem<Value = unknown, Result = unknown> {
@@ -97,6 +40,9 @@ function parseItem<T>(bytes: Uint8Array, name: string): T {
 
 type PlainJob = MessageInitShape<typeof JobSpecSchema>;
 type ChildOptions = Omit<JobOptions, "id" | "tenant" | "uniqueKey" | "debounceKey" | "sequenceKey">;
+
+/** @internal */
+export type ExecutionDelivery = Delivery<Execution, Journal>;
 
 /**
  * One delivery to a handler.
@@ -141,7 +87,7 @@ export class Execution {
   /** The attempt's log, which is stored on the server if the worker has `captureLogs`. */
   readonly log: AttemptLog = new AttemptLog();
 
-  /** @internal */ readonly [deliveryKey]: Delivery;
+  /** @internal */ readonly [deliveryKey]: ExecutionDelivery;
 
   /** Made of what a claim brings; a test of a handler may make one, too. */
   constructor(lease: Lease) {
@@ -168,7 +114,7 @@ export class Execution {
     this.runStopped = isStep ? lease.headers["carillon-run-stopped"] : undefined;
     this.jobVersion = lease.jobVersion;
     this.progress = lease.progress;
-    this[deliveryKey] = new Delivery(this, lease, this.log);
+    this[deliveryKey] = new Delivery<Execution, Journal>(this, lease, this.log);
     if (new.target !== Execution) {
       revealSubclassMembers(this);
     }
@@ -324,6 +270,16 @@ export class Execution {
   }
 }
 
+/** @internal Returns undefined for an object that a test passes in place of an execution. */
+export function deliveryOf(execution: Execution): ExecutionDelivery | undefined {
+  return execution[deliveryKey];
+}
+
+/** @internal Returns the logger of the worker that runs an execution. */
+export function loggerOf(execution: Execution): Pick<Console, "warn"> {
+  return deliveryOf(execution)?.logger ?? console;
+}
+
 function durable<T>(execution: Execution, call: (journal: Journal) => Promise<unknown>): Promise<T> {
   const journal = execution[deliveryKey].openJournal();
   if (journal === undefined) {
@@ -332,4 +288,4 @@ function durable<T>(execution: Execution, call: (journal: Journal) => Promise<un
   return journal.begin(() => call(journal)) as Promise<T>;
 }
 
-brand({ NonRetryable, RetryAfter, Snooze, Release, Interrupted, TimedOut, Execution });
+brand({ Execution });

@@ -1,12 +1,13 @@
 /** What the client is on every platform; `connect` is in `/node` and in `/web`, the API's messages are in `/v1`. */
+export { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./attempt-errors.js";
 export type { Token, TokenOptions } from "./auth.js";
 export { Carillon, type ConnectOptions } from "./client.js";
 export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
 export { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
 export type { Child, ChildOutcome, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
-export { Execution, Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
-export type { StepItem } from "./execution.js";
+export { Execution, type StepItem } from "./execution.js";
+export type { Handler } from "./handler.js";
 export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobOptions, type KindOptions } from "./kind.js";
 export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";
@@ -19,7 +20,8 @@ export { durationFromMs } from "./time.js";
 export { resultOf, ResultTruncated, ResultUnavailable } from "./result.js";
 export type { WaitOptions } from "./wait.js";
 export type { ServerWarning, WarningHandler } from "./warnings.js";
-export { Worker, type Handler, type WorkerConfig } from "./worker.js";
+export { Worker } from "./worker.js";
+export type { WorkerConfig } from "./worker-setup.js";
 export {
   durationMs,
   timestampDate,

@@ -1,11 +1,11 @@
 /** Typed jobs. The conventions on the wire are those of the Go and Python clients, so that each can run the others' jobs. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
-import { loggerOf } from "./delivery.js";
 import { NeedsNewerWorker } from "./errors.js";
-import { NonRetryable, type Execution } from "./execution.js";
+import { loggerOf, type Execution } from "./execution.js";
 import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";

@@ -2,7 +2,7 @@ import type { Delivery } from "./delivery.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import { HeartbeatStatus } from "./gen/carillon/v1/worker_service_pb.js";
 import { tryMs } from "./retry.js";
-import type { WorkerSetup } from "./worker.js";
+import type { WorkerSetup } from "./worker-setup.js";
 
 /** The minimum interval between requests. */
 const delayMs = 1000;

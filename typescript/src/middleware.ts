@@ -1,5 +1,5 @@
-import { deliveryOf } from "./delivery.js";
-import type { Handler } from "./worker.js";
+import { deliveryOf } from "./execution.js";
+import type { Handler } from "./handler.js";
 
 /**
  * Wraps a handler to run code before and after every attempt. `next` always returns a promise, even if the handler is synchronous.

@@ -4,6 +4,7 @@ import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";
 import { securityFromEnv } from "./environment.js";
 import { exitSoon } from "./exit.js";
+import type { Handler } from "./handler.js";
 import { serveHealth } from "./health/probe.js";
 import { openPlatformKey, serveHealthKey } from "./keys.js";
 import { Connections } from "./leases/connections.js";
@@ -12,7 +13,8 @@ import { watchSignals } from "./signals.js";
 import { HandlersStuck } from "./stuck.js";
 import { asText, type TlsOptions } from "./tls.js";
 import { warnOfUsage } from "./usage.js";
-import { Worker, type Handler, type WorkerConfig } from "./worker.js";
+import type { WorkerConfig } from "./worker-setup.js";
+import { Worker } from "./worker.js";
 
 export * from "./index.js";
 export { isolate, type IsolateOptions } from "./isolate/pool.js";

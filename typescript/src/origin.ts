@@ -1,5 +1,5 @@
 /** Finds the type and the location of a handler's error, by which the server groups failures. */
-import { NonRetryable, RetryAfter } from "./execution.js";
+import { NonRetryable, RetryAfter } from "./attempt-errors.js";
 import { errorTypeKey } from "./keys.js";
 
 /** The server keeps less than this of either. */

@@ -1,10 +1,10 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import { NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./attempt-errors.js";
 import type { Delivery } from "./delivery.js";
 import { CompleteItemSchema, type CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
 import { CarillonError, isFinal, NeedsNewerServer, NeedsNewerWorker } from "./errors.js";
-import { NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "./execution.js";
 import { awaitedKey } from "./keys.js";
 import { locationOf, typeOf, withoutRetryAdvice } from "./origin.js";
 import { truncated, unavailable } from "./result.js";

@@ -1,17 +1,17 @@
 import { createContextValues } from "@connectrpc/connect";
+import type { Interrupted } from "./attempt-errors.js";
 import { interval, type Beats } from "./beats.js";
 import type { DeadLetters } from "./dead-letters.js";
-import type { Delivery } from "./delivery.js";
 import { CarillonError, Code, isFinal, isRefused, isTooLarge, mayRepeat } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
-import type { Interrupted } from "./execution.js";
+import type { ExecutionDelivery } from "./execution.js";
 import type { ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
 import { abandoned, refused, reportsTimeout } from "./outcome.js";
 import { brief } from "./result.js";
 import { homeKey } from "./spread.js";
 import { backoff, sleep } from "./time.js";
-import type { WorkerSetup } from "./worker.js";
+import type { WorkerSetup } from "./worker-setup.js";
 
 /** The longest that a success waits for the attempt's last checkpoint to be stored. */
 const successFlushMs = 1000;
@@ -52,7 +52,7 @@ export class Reports {
   }
 
   /** Settles an execution. The heartbeats go on until that is done. */
-  async report(e: Delivery, item: CompleteItem | undefined): Promise<void> {
+  async report(e: ExecutionDelivery, item: CompleteItem | undefined): Promise<void> {
     const logs = e.log.close();
     let accepted: Accepted | undefined;
     if (item !== undefined && !e.guard.isSettled) {
@@ -75,7 +75,7 @@ export class Reports {
    * Sends the last checkpoint. A success has no next attempt to read it, so it gets one brief try. Other outcomes retry until the
    * server responds, but not indefinitely: heartbeats whose responses come too late still keep the lease alive.
    */
-  async #sendProgress(e: Delivery, succeeded: boolean): Promise<void> {
+  async #sendProgress(e: ExecutionDelivery, succeeded: boolean): Promise<void> {
     const over = new AbortController();
     const flush = async () => {
       for (let tries = 1; e.news !== undefined && !this.#work.aborted; tries++) {
@@ -93,7 +93,7 @@ export class Reports {
   }
 
   /** Tells the server how an attempt ended, until it is answered or the run's work ends. */
-  async #settle(e: Delivery, item: CompleteItem): Promise<Accepted | undefined> {
+  async #settle(e: ExecutionDelivery, item: CompleteItem): Promise<Accepted | undefined> {
     const { logger } = this.#worker.config;
     let shortened = false;
     let replaced = false;

@@ -1,5 +1,5 @@
 import { NeedsNewerWorker } from "./errors.js";
-import type { Handler } from "./worker.js";
+import type { Handler } from "./handler.js";
 
 /** The job header that names a job's kind. */
 export const handlerHeader = "handler";

@@ -1,15 +1,15 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
+import { Interrupted, TimedOut } from "./attempt-errors.js";
 import { Beats } from "./beats.js";
 import { Claims, type Slots } from "./claims.js";
 import { serviceOf } from "./client.js";
 import { DeadLetters } from "./dead-letters.js";
-import type { Delivery } from "./delivery.js";
 import { withDurableOutcome } from "./durable/handler.js";
 import { Journal } from "./durable/journal.js";
 import { Lingering } from "./durable/lingering.js";
 import { JournalSender } from "./durable/sender.js";
 import { ServerStore, type StoreContext } from "./durable/server-store.js";
-import { Execution, Interrupted, TimedOut } from "./execution.js";
+import { Execution, type ExecutionDelivery } from "./execution.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { deliveryKey } from "./keys.js";
 import { LogSender } from "./log-sender.js";
@@ -22,7 +22,7 @@ import { withSentryScopes } from "./sentry.js";
 import { HandlersStuck, StuckHandlers } from "./stuck.js";
 import { Countdown } from "./timeout.js";
 import { continueTrace } from "./trace.js";
-import type { WorkerSetup } from "./worker.js";
+import type { WorkerSetup } from "./worker-setup.js";
 
 /** How long completions are tried at least after the last handler of a stopping worker has ended. */
 const drainMs = 10_000;
@@ -45,10 +45,10 @@ export class Run {
   readonly #stuck: StuckHandlers;
   readonly #waits: ResultWaits;
   /** The claimed executions that have not started, and the loop that starts them while slots are free. */
-  readonly #waiting = new Set<Delivery>();
+  readonly #waiting = new Set<ExecutionDelivery>();
   #starting: Promise<void> | undefined;
   /** Those whose handlers run, and the reports in progress. */
-  readonly #handling = new Set<Delivery>();
+  readonly #handling = new Set<ExecutionDelivery>();
   readonly #unsettled = new Set<Promise<void>>();
   /** Called when a handler has ended, and when the run is told to stop. */
   #freed: () => void = () => {};
@@ -143,7 +143,7 @@ export class Run {
     return this.#startProblem ?? this.#platform.problem?.() ?? (this.#claims.isStuck() ? "the claim loop is stuck" : undefined);
   }
 
-  #accept(lease: Lease, claimSentAt: number): Delivery {
+  #accept(lease: Lease, claimSentAt: number): ExecutionDelivery {
     const e = new Execution(lease)[deliveryKey];
     e.guard = this.#platform.adopt(lease);
     e.logger = this.#worker.config.logger;
@@ -179,7 +179,7 @@ export class Run {
   }
 
   /** Calls the handler, or releases an execution that should no longer start. Other handlers may have kept it waiting. */
-  #start(e: Delivery, mayStart = true): void {
+  #start(e: ExecutionDelivery, mayStart = true): void {
     this.#waiting.delete(e);
     if (!e.guard.start() || !mayStart || this.#stopping.signal.aborted || e.control.signal.aborted) {
       e.guard.yielded();
@@ -196,7 +196,7 @@ export class Run {
     e.guard.yielded();
   }
 
-  #interrupt(e: Delivery, reason: Interrupted): void {
+  #interrupt(e: ExecutionDelivery, reason: Interrupted): void {
     if (this.#handling.has(e)) {
       this.#stuck.interrupted(e, reason);
     }
@@ -212,7 +212,7 @@ export class Run {
   }
 
   /** Frees the slot of a handler that has ended. */
-  #finish(e: Delivery, item: CompleteItem | undefined): void {
+  #finish(e: ExecutionDelivery, item: CompleteItem | undefined): void {
     e.timeout?.stop();
     this.#handling.delete(e);
     this.#stuck.remove(e);
@@ -225,7 +225,7 @@ export class Run {
   }
 
   /** Calls the handler and says how the attempt ended; of a lost one there is nothing to say. */
-  async #handle(e: Delivery): Promise<CompleteItem | undefined> {
+  async #handle(e: ExecutionDelivery): Promise<CompleteItem | undefined> {
     const { handler, config } = this.#worker;
     const { signal } = e.control;
     const observer = (change: number) => this.#handling.has(e) && this.#waits.change(e, change);

@@ -1,5 +1,5 @@
 /** The interface between the outbox and `once` on one side, and drivers and ORMs on the other. */
-import { NonRetryable } from "./execution.js";
+import { NonRetryable } from "./attempt-errors.js";
 
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 export type Values = (string | Buffer | null)[];

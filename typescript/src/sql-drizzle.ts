@@ -1,5 +1,5 @@
 /** The adapter for Drizzle. */
-import { NonRetryable } from "./execution.js";
+import { NonRetryable } from "./attempt-errors.js";
 import { checkDialect, isSelect, joined, rowsOrCount, type Dialect, type RunStatement, type SqlAdapter } from "./sql-adapter.js";
 import { isInMySqlTransaction, isInPgTransaction, mysqlInsert, withMySqlConnection, withPgClient } from "./sql-drivers.js";
 import type { MySqlConnection, MySqlPool, PgClient, PgPool, PooledClient, PooledConnection } from "./sql-drivers.js";

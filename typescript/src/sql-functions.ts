@@ -1,6 +1,7 @@
 /** The asynchronous outbox and `once` of every database. ORMs are recognized and typed by their shape, so that none is imported. */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { NonRetryable, type Execution } from "./execution.js";
+import { NonRetryable } from "./attempt-errors.js";
+import type { Execution } from "./execution.js";
 import type { Dialect, SqlAdapter } from "./sql-adapter.js";
 import { pruneStatement } from "./sql-dialects.js";
 import { drizzleAdapter, isDrizzle } from "./sql-drizzle.js";

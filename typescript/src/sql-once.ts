@@ -2,8 +2,8 @@
  * The protocol of `once`. A transaction first inserts a record into `carillon_once`, so a concurrent delivery waits on its primary key
  * until that transaction ends. It then runs the function, and stores the result in the record.
  */
-import { deliveryOf, loggerOf } from "./delivery.js";
-import { NonRetryable, type Execution } from "./execution.js";
+import { NonRetryable } from "./attempt-errors.js";
+import { deliveryOf, loggerOf, type Execution } from "./execution.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
 import { causes, errorText } from "./outcome.js";
 import { maxResultBytes } from "./result.js";

@@ -1,4 +1,5 @@
-import { NonRetryable, type Execution } from "./execution.js";
+import { NonRetryable } from "./attempt-errors.js";
+import type { Execution } from "./execution.js";
 import { isSelect, type Values } from "./sql-adapter.js";
 import { pruneStatement } from "./sql-dialects.js";
 import type { SqliteDatabase } from "./sql-drivers.js";

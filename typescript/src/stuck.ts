@@ -1,5 +1,5 @@
+import { TimedOut, type Interrupted } from "./attempt-errors.js";
 import type { Delivery } from "./delivery.js";
-import { TimedOut, type Interrupted } from "./execution.js";
 import type { BlockingLimits, Logger } from "./platform.js";
 
 /** By default, a handler is stuck this long after its timeout, and this long after a cancellation or a lost lease. */

@@ -12,12 +12,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Carillon } from "./client.js";
+import type { Handler } from "./handler.js";
 import { deliveryKey } from "./keys.js";
 import type { Middleware } from "./middleware.js";
 import { connect } from "./node.js";
 import { serve, type ServerProcess } from "./server-process.js";
 import { sleep } from "./time.js";
-import { Worker, type Handler, type WorkerConfig } from "./worker.js";
+import type { WorkerConfig } from "./worker-setup.js";
+import { Worker } from "./worker.js";
 
 /** The interval at which busy workers are checked. */
 const pollMs = 5;

@@ -1,5 +1,5 @@
+import { NonRetryable } from "../attempt-errors.js";
 import type { Delivery } from "../delivery.js";
-import { NonRetryable } from "../execution.js";
 import { awaitedKey } from "../keys.js";
 import { warnOfUsage } from "../usage.js";
 import type { DurableRuntime, RunningStep } from "./store.js";

@@ -1,6 +1,6 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
+import { Release, Snooze } from "../attempt-errors.js";
 import type { Delivery } from "../delivery.js";
-import { Release, Snooze } from "../execution.js";
 import type { StepPolicy } from "../gen/carillon/v1/journal_service_pb.js";
 import { decodeJson, encodeJson, findChange } from "../json.js";
 import { causesAndMembers } from "../outcome.js";

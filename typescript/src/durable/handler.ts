@@ -1,8 +1,8 @@
 /** Calls handlers, which may turn out to make durable calls. */
-import type { Delivery } from "../delivery.js";
+import type { ExecutionDelivery } from "../execution.js";
 
 /** Calls a handler with its middleware, and lets its durable calls override the outcome. */
-export async function withDurableOutcome<T>(e: Delivery, handler: () => T): Promise<Awaited<T>> {
+export async function withDurableOutcome<T>(e: ExecutionDelivery, handler: () => T): Promise<Awaited<T>> {
   let failure: { error: unknown } | undefined;
   try {
     return await handler();
@@ -23,7 +23,7 @@ export async function withDurableOutcome<T>(e: Delivery, handler: () => T): Prom
 }
 
 /** Calls the handler itself. Middleware stays outside, because its timers and log lines belong to the attempt and are not replayed. */
-export function enterHandler<T>(e: Delivery, handler: () => T | Promise<T>): Promise<T> {
+export function enterHandler<T>(e: ExecutionDelivery, handler: () => T | Promise<T>): Promise<T> {
   e.log.isMuted = e.lease.receivedOrder !== undefined;
   return new Promise((resolve, reject) => {
     e.abandonHandler = reject;

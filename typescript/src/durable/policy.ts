@@ -1,6 +1,6 @@
 /** Translates the policy of a step, and the errors of its function. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { NonRetryable, RetryAfter } from "../execution.js";
+import { NonRetryable, RetryAfter } from "../attempt-errors.js";
 import { StepPolicySchema, type JournalFailureSchema, type StepPolicy } from "../gen/carillon/v1/journal_service_pb.js";
 import { typeOf } from "../origin.js";
 import { causes, errorText } from "../outcome.js";

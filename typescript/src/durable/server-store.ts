@@ -1,8 +1,8 @@
 import { create, toBinary } from "@bufbuild/protobuf";
+import { Interrupted, NonRetryable } from "../attempt-errors.js";
 import type { Beats } from "../beats.js";
-import type { Delivery } from "../delivery.js";
 import { CarillonError, Code, mayRepeat } from "../errors.js";
-import { Interrupted, NonRetryable } from "../execution.js";
+import type { ExecutionDelivery } from "../execution.js";
 import { RecordJournalItemSchema, type RecordJournalItem } from "../gen/carillon/v1/journal_service_pb.js";
 import { backoff, durationFromMs, onAbort, sleep } from "../time.js";
 import type { Lingering } from "./lingering.js";
@@ -22,7 +22,7 @@ export interface StoreContext {
   beats: Beats;
   lingering: Lingering;
   runEnded: AbortSignal;
-  interrupt: (e: Delivery, reason: Interrupted) => void;
+  interrupt: (e: ExecutionDelivery, reason: Interrupted) => void;
 }
 
 /** Makes the journal calls of one attempt. */
@@ -31,7 +31,7 @@ export class ServerStore implements JournalStore {
   #confirming: Promise<void> | undefined;
 
   constructor(
-    private readonly e: Delivery,
+    private readonly e: ExecutionDelivery,
     private readonly run: StoreContext,
   ) {}
 

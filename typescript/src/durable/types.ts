@@ -1,6 +1,6 @@
 /** The public types and errors of durable steps. The calls are methods of `Execution`. */
+import { NonRetryable } from "../attempt-errors.js";
 import { brand } from "../brand.js";
-import { NonRetryable } from "../execution.js";
 import { awaitedKey } from "../keys.js";
 
 type Omitted = undefined | symbol | ((...args: never[]) => unknown);

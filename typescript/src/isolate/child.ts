@@ -1,5 +1,5 @@
-import type { Delivery } from "../delivery.js";
-import { Release, type Execution } from "../execution.js";
+import { Release } from "../attempt-errors.js";
+import type { Execution, ExecutionDelivery } from "../execution.js";
 import { deliveryKey, errorTypeKey } from "../keys.js";
 import { typeOf } from "../origin.js";
 import { errorText } from "../outcome.js";
@@ -24,7 +24,7 @@ export const timing = {
 /** How long a child may take to load its module. */
 const loadMs = 60_000;
 
-async function callServer(e: Delivery, call: ServerCall, trace: TraceHeaders | undefined): Promise<unknown> {
+async function callServer(e: ExecutionDelivery, call: ServerCall, trace: TraceHeaders | undefined): Promise<unknown> {
   if (call.method === "items") {
     return e.listItems(call.step, call.pageToken);
   }
@@ -59,7 +59,7 @@ export class Child {
   #state: "alive" | "ending" | "ended" = "alive";
   /** Receives the response to the request in progress, or the reason why the child has ended. */
   #respond: ((end: Done | Error) => void) | undefined;
-  #job: { e: Delivery; execution: Execution; observer: WaitObserver | undefined; trace: TraceHeaders | undefined } | undefined;
+  #job: { e: ExecutionDelivery; execution: Execution; observer: WaitObserver | undefined; trace: TraceHeaders | undefined } | undefined;
   #logger: Pick<Console, "warn">;
   #crash: Error | undefined;
   #killTimer: ReturnType<typeof setTimeout> | undefined;

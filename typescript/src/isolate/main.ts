@@ -2,20 +2,19 @@
 import { format } from "node:util";
 import { parentPort, Worker } from "node:worker_threads";
 import type { Load } from "../bootstrap.js";
-import type { Delivery } from "../delivery.js";
 import { enterHandler, withDurableOutcome } from "../durable/handler.js";
 import { Journal } from "../durable/journal.js";
 import { nodeRuntime } from "../durable/runtime.js";
 import type { JournalStore } from "../durable/store.js";
 import { Suspended } from "../durable/types.js";
-import { Execution } from "../execution.js";
+import { Execution, type ExecutionDelivery } from "../execution.js";
 import { killAtExit } from "../exit.js";
+import type { Handler } from "../handler.js";
 import { awaitedKey, deliveryKey } from "../keys.js";
 import { resultBytes } from "../outcome.js";
 import { flushSentry, hasSentry, hideFromSentry, isSentryListener, sendToSentry, withSentryScopes } from "../sentry.js";
 import { continueTrace, flushSpans } from "../trace.js";
 import { observeWaits } from "../wait-context.js";
-import type { Handler } from "../worker.js";
 import { unwrapMessage, wrapMessage } from "./channel.js";
 import { forwardOutput } from "./output.js";
 import { childKey, packError, unpackError, type Done, type FromChild, type RunJob, type ServerCall, type ToChild } from "./protocol.js";
@@ -27,7 +26,7 @@ declare const load: Load;
 const orphanWatch = (parentPid: number) => `setInterval(() => process.ppid === ${parentPid} || process.kill(-process.pid, "SIGKILL"), 250)`;
 
 let handler: Handler;
-let current: Delivery | undefined;
+let current: ExecutionDelivery | undefined;
 /** Whether the worker waits for the end of a job, which is a moment longer than `current` is set. */
 let hasJob = false;
 let hasCrashed = false;
@@ -114,7 +113,7 @@ async function run({ lease, trace, capturesLogs, lingerMs, forcesReplay }: RunJo
 }
 
 /** The worker remembers what has halted the attempt too, because its middleware may catch the error. */
-function reportJournal({ failedStep, uncountedAttempts }: Delivery, halted: Error | undefined): void {
+function reportJournal({ failedStep, uncountedAttempts }: ExecutionDelivery, halted: Error | undefined): void {
   send({ carillon: "journaled", failedStep, uncountedAttempts });
   if (halted instanceof Suspended) {
     send({ carillon: "suspended", awaited: halted[awaitedKey] });

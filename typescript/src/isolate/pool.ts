@@ -1,12 +1,12 @@
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
-import type { Delivery } from "../delivery.js";
-import { Release, type Execution } from "../execution.js";
+import { Release } from "../attempt-errors.js";
+import type { Execution, ExecutionDelivery } from "../execution.js";
+import { preparations, type Handler } from "../handler.js";
 import { deliveryKey } from "../keys.js";
 import { whole, within } from "../range.js";
 import type { SentrySink } from "../sentry.js";
 import { maxTimerMs } from "../timeout.js";
-import { preparations, type Handler } from "../worker.js";
 import { Child, timing } from "./child.js";
 import { childKey } from "./protocol.js";
 import { isSingleExecutable, spawnProcess, spawnThread } from "./spawn.js";
@@ -120,7 +120,7 @@ class Pool {
     await child.capture(failures).finally(() => this.#put(child));
   };
 
-  async #takeFor({ timeout, reportStart }: Delivery, signal: AbortSignal): Promise<Child> {
+  async #takeFor({ timeout, reportStart }: ExecutionDelivery, signal: AbortSignal): Promise<Child> {
     timeout?.pause(); // Starting a child is not the job's time.
     try {
       const child = await this.#take(signal);

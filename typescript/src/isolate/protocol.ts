@@ -1,9 +1,9 @@
 /** The messages between a worker and the process or thread that runs an isolated handler. */
+import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../attempt-errors.js";
 import type { Awaits } from "../durable/calls.js";
 import type { NewEntry, Poll } from "../durable/store.js";
 import { Cancelled, StepFailed } from "../durable/types.js";
 import { NeedsNewerServer, NeedsNewerWorker } from "../errors.js";
-import { Interrupted, NonRetryable, Release, RetryAfter, Snooze, TimedOut } from "../execution.js";
 import type { LogLevel } from "../gen/carillon/v1/execution_pb.js";
 import type { Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { errorTypeKey } from "../keys.js";

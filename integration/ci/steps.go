@@ -64,7 +64,7 @@ var steps = []step{
 	{name: "TypeScript SDK", command: "make test-ts", lane: waiting,
 		covers: slices.Concat(server, paths("typescript integration/nginx docs/guides"))},
 	{name: "Python SDK", command: "make test-python test-python-versions", lane: waiting,
-		covers: slices.Concat(binary, paths("python README.md docs/guides/python.md"))},
+		covers: slices.Concat(binary, paths("python README.md docs/guides/python.md docs/guides/django.md docs/guides/durable-steps.md"))},
 	{name: "worker scenarios in all SDKs", command: "make test-sdks", lane: waiting,
 		covers: slices.Concat(server, commands("deadletters executions jobfiles retry selection tasks"), paths("integration/sdk python typescript"))},
 	{name: "examples", command: "make test-examples", lane: waiting,

@@ -13,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/jobid"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -66,7 +65,7 @@ type services struct {
 	leases   *control.Keeper
 	ahead    *store.Ahead
 	expander *expand.Expander
-	growth   eventlog.Growth
+	waits    *gateway.ResultWaits
 
 	admission   *admission.Controller
 	settings    *maintenance.Settings
@@ -139,6 +138,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	s.alarms = alarm.NewBoard(n.logger, n.local.Clock.Now)
 	n.local.CorruptRows = alarm.NewCorruptRows(s.alarms)
 	n.assembleRouting(s)
+	s.waits = gateway.NewResultWaits(s.gateway, ctx.Done())
 	if err := n.assembleMaintenance(s); err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 		MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay, Metrics: s.metrics,
 		Workers: s.status.Workers, ClusterWorkers: s.status.ClusterWorkers, Stopping: ctx.Done(), ClusterID: n.dir.Ident().ClusterID,
 		StorageFull: s.admission.StorageFull, CountLogLines: s.metrics.CountLogLines, Journals: &s.gateway.Journals,
-		Growth:             &s.growth,
+		Growth:             &s.waits.Growth,
 		TracerProvider:     n.cfg.TracerProvider,
 		KeepsZeroDelay:     func() bool { return !n.cfg.virtual() && s.levels.Reached(fsm.ZeroDelayLevel) },
 		AcceptsOrderedKeys: func() bool { return s.levels.Reached(jobid.KeyLevel) },
@@ -186,6 +186,7 @@ func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, er
 	n.assembleSplits(s, &options)
 	n.assembleRegionOperator(s, &options)
 	if n.cfg.clustered() {
+		n.network.Mount(s.waits.Handler())
 		options.Leader, options.LeadingStore = s.leaders.Hint, s.leaders.LeadingStore
 		options.Connected, s.loops = s.isolation.Connected, append(s.loops, namedLoop{"isolation", s.isolation.Run})
 	}
@@ -320,7 +321,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 		return err
 	}
 	s.expander = expand.New(expanding, expandHost{host})
-	hosting.OnRead, hosting.OnAdvanced = local.Dispatcher.NoteRead, s.growth.Report
+	hosting.OnRead, hosting.OnAdvanced = local.Dispatcher.NoteRead, s.waits.Advanced
 	hosting.Room = admission.Regulator(local)
 	hosting.Planner = quarantinePlanner{local.Dispatcher, local}
 	local.Host, err = replica.NewHost(hosting, engine, replicas)

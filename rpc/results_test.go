@@ -53,13 +53,14 @@ type waitScene struct {
 	*scene
 	watched  *watchedBackend
 	stopping chan struct{}
+	growth   eventlog.Growth
 }
 
 // inWaitScene runs test in a bubble.
 func inWaitScene(t *testing.T, test func(*testing.T, *waitScene)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &waitScene{watched: &watchedBackend{fakeBackend: newFakeBackend(1)}, stopping: make(chan struct{})}
-		h := must(assemble(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping}))
+		h := must(assemble(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping, Growth: &s.growth}))
 		s.scene = &scene{testServer: withHandlers(h), t: t, b: s.watched.fakeBackend}
 		test(t, s)
 	})
@@ -305,6 +306,7 @@ func TestAQuickResultIsSeenEarlyAndWithoutASecondQuorumRead(t *testing.T) {
 		early, began := s.waitForJob("a"), time.Now()
 		must(s.finish(lease, &carillonv1.Succeeded{}))
 		s.watched.noQuorum.Store(true)
+		s.growth.Report(s.b.Shards()[0])
 		s.wantEnd(early, carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED)
 		if took := time.Since(began); took > watchInterval/10 {
 			t.Errorf("the result was seen after %v", took)

@@ -91,21 +91,35 @@ func (r *Reader) awaitIn(waiting context.Context, id uint32, subject Subject, wa
 		if done || waiting.Err() != nil || shard.IsRetired(err) {
 			return err
 		}
-		var reread <-chan time.Time
 		if err == nil {
 			failingSince = time.Time{}
-			w.watch.rewind(offset)
+			err = r.sleepFrom(waiting, w, offset, wait)
 		} else {
 			failingSince = cmp.Or(failingSince, time.Now())
 			if !isUnavailable(err) || time.Since(failingSince) >= jobPolicy.maxOutage {
 				return err
 			}
-			reread = time.After(rereadDelay) // a leader may be elected soon
+			err = w.sleep(waiting, wait, time.After(rereadDelay)) // a leader may be elected soon
 		}
-		if err := w.sleep(waiting, wait, reread); err != nil {
+		if err != nil {
 			return err
 		}
 	}
+}
+
+// sleepFrom is sleep for a waiter that has seen the events before offset.
+func (r *Reader) sleepFrom(ctx context.Context, w *waiter, offset uint64, wait Wait) error {
+	w.watch.rewind(offset)
+	// A stale wait is not forwarded: the leader would wake it again and again while the replica that it reads is behind.
+	to := r.watcher.growth.Forwarder
+	isForwarded := to != nil && !wait.Stale && to.IsRemote(w.watch.scope)
+	if isForwarded {
+		stop := w.forward(ctx, to, offset)
+		defer stop()
+	} else {
+		signal(w.watch.grown) // another waiter may have received the report of an entry since offset
+	}
+	return w.sleep(ctx, wait, nil)
 }
 
 // sleep takes turns at polling until w is woken, reread fires or ctx ends. It returns an error if this node cannot continue the wait.

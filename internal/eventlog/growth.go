@@ -5,6 +5,9 @@ import "sync"
 // Growth passes the news that a replica on this node has applied entries to the one Reader that follows it. The zero value is ready
 // for use. It is safe for concurrent use, and never blocks.
 type Growth struct {
+	// Forwarder, if set, covers the other shards. Without it they are only polled.
+	Forwarder Forwarder
+
 	// channels has a chan struct{} for each shard that has ever had a waiter.
 	channels sync.Map
 }

@@ -21,14 +21,9 @@ const (
 	MaxAwaiters = 10_000
 
 	// A watch is polled every pollInterval, or less often if it has so many shards that each would be read more often than every
-	// pollPerShard on average. Both are real time, even on a virtual clock.
+	// pollPerShard on average. Both are real time, even on a virtual clock. A call that waits for a job is normally woken sooner; see Growth.
 	pollInterval = 50 * time.Millisecond
 	pollPerShard = time.Millisecond
-	// A replica on this node reports its new entries (see Growth), but one on another node does not, and many awaited jobs end within
-	// milliseconds. A shard's polls are therefore only a quarter of its newest waiter's age apart, but at least minPollInterval, and
-	// pollCostFactor times their own duration, which is long if the shard is on another node.
-	minPollInterval = 4 * time.Millisecond
-	pollCostFactor  = 20
 	// maxWatchBytes bounds the event records of one poll. If more have been written, every waiter reads its state again.
 	maxWatchBytes = 16 << 20
 
@@ -62,7 +57,7 @@ var ErrStopped = &shard.Unavailable{Reason: "the node is shutting down", RetryAf
 // watcher wakes the calls that wait for events, at a cost that does not grow with their number.
 //
 // Calls that wait for the same shards share a watch: there is one for the whole stream, and one for each shard with awaited jobs,
-// so that a slow shard does not delay the results of another. No goroutine runs in the background. The waiters of a watch receive
+// so that a slow shard does not delay the results of another. No goroutine outlives a call. The waiters of a watch receive
 // from one ticker and from one channel of Growth, and the one that is woken polls for all of them. A shard without waiters is not read.
 type watcher struct {
 	shards shard.Source
@@ -103,9 +98,6 @@ type watch struct {
 	// The waiters of the stream are under the zero JobRef.
 	waiters map[fsm.JobRef]map[*waiter]struct{}
 	ticker  *time.Ticker
-	// period is that of the ticker. joinedAt is when the newest waiter joined, and pollCost is the usual duration of pollJobs.
-	period, pollCost time.Duration
-	joinedAt         time.Time
 	// from is the offset of the first event that the waiters for jobs may not have seen, or noOffset.
 	from uint64
 	// forks has the fork of each of the stream's logs, or noOffset if the log has never been read.
@@ -141,12 +133,7 @@ func (ws *watcher) join(scope uint32, subject Subject) (*waiter, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.waiters) == 0 {
-		w.waiters, w.ticker, w.period = map[fsm.JobRef]map[*waiter]struct{}{}, time.NewTicker(w.interval()), w.interval()
-	}
-	// Restarting the ticker for a small gain would only postpone its next tick.
-	if w.joinedAt = time.Now(); scope != allShards && w.jobInterval() < w.period/2 {
-		w.period = w.jobInterval()
-		w.ticker.Reset(w.period)
+		w.waiters, w.ticker = map[fsm.JobRef]map[*waiter]struct{}{}, time.NewTicker(w.interval())
 	}
 	if w.waiters[subject.Job] == nil {
 		w.waiters[subject.Job] = map[*waiter]struct{}{}
@@ -178,21 +165,6 @@ func (w *watch) interval() time.Duration {
 		return pollInterval
 	}
 	return max(pollInterval, time.Duration(len(w.shards.Shards()))*pollPerShard)
-}
-
-// jobInterval returns the time between calls of pollJobs. The caller must hold mu.
-func (w *watch) jobInterval() time.Duration {
-	return min(pollInterval, max(minPollInterval, time.Since(w.joinedAt)/4, pollCostFactor*w.pollCost))
-}
-
-// pace schedules the poll after the one that has just ended. A single slow poll at most doubles the estimate of their cost.
-func (w *watch) pace(began time.Time) {
-	took := time.Since(began)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.pollCost = min(took, cmp.Or(2*w.pollCost, took))
-	w.period = w.jobInterval()
-	w.ticker.Reset(w.period)
 }
 
 // pollHeads returns recent heads of the logs, and wakes the waiters if they have changed. Because calls read only the shards
@@ -254,7 +226,6 @@ func (w *watch) pollJobs(ctx context.Context) {
 	if from == noOffset {
 		return
 	}
-	defer w.pace(time.Now())
 	defer func() { w.rewind(from) }()
 	var missed bool
 	reached := w.read(ctx, []uint32{w.scope}, !w.takeConfirmation(), func(rows fsm.Reader) (h head) {

@@ -92,7 +92,7 @@ var Table = []Section{
 		{"claim_bytes", "`max_bytes`, the total size of a claim's leases", "32 MiB; the first lease may exceed it", "3 MiB", ""},
 		{"claim_queues", "`queues`", "1 to 64", "", ""},
 		{"claim_weights", "`weights` of a claim", "1 to 1,000, only for queues listed in the claim", "1", ""},
-		{"wait", "`wait`", "0 to 60 s", "0; WaitJob: 30 s", ""},
+		{"wait", "`wait`", "0 to 60 s", "0; WaitJob: 30 s; CreateJob: no wait", ""},
 		{"exchange", "an Exchange request", "1,000 `items` and 1 MiB; `claim.wait` must be 0", "", ""},
 	}},
 	{"Results and logs", []Limit{

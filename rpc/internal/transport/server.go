@@ -28,6 +28,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/openapi"
 	"github.com/carillon-scheduler/carillon/internal/staleness"
 	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -86,6 +87,8 @@ func NewServer(cfg Config, methods []*Method) (*Server, error) {
 		}
 		services = append(services, string(schema.Parent().FullName()))
 	}
+	create := s.procedures[carillonv1connect.JobServiceCreateJobProcedure]
+	create.call = thenWait(create.call, s.procedures[carillonv1connect.ActivityServiceWaitJobProcedure].call)
 	sortRoutes(s.rest.routes)
 	s.mountOthers(slices.Compact(services))
 	return s, nil

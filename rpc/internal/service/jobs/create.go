@@ -25,6 +25,9 @@ import (
 )
 
 func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.CreateJobResponse, error) {
+	if err := checkWait(req); err != nil {
+		return nil, err
+	}
 	create, item, err := s.proposeCreate(ctx, req, redirects{})
 	if err != nil {
 		return nil, err
@@ -254,6 +257,9 @@ func mayPassWithQuota(r *fsm.Refusal) bool {
 func (s *Service) batchItem(
 	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int, via redirects,
 ) (c *storagev1.CreateJob, firstMS int64, err error) {
+	if err := checkNoWait(req); err != nil {
+		return nil, 0, err
+	}
 	done, err := s.Eval.Slots.TakeFor(ctx, req.GetJob().GetSchedule())
 	if err != nil {
 		return nil, 0, err

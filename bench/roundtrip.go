@@ -93,13 +93,12 @@ func (t *roundTrips) run(ctx context.Context, first, end int) (tookUS []int32, e
 func (t *roundTrips) createAndWait(ctx context.Context, i int) error {
 	req := &carillonv1.CreateJobRequest{}
 	t.ledger.plan.fill(req, i)
-	receipt, err := t.client.CreateJob(ctx, req.GetJob(), client.WithIdempotencyKey(req.GetIdempotencyKey()))
-	if err != nil {
+	req.Wait = durationpb.New(t.timeout)
+	receipt, execution, err := t.client.CreateAndWait(ctx, req)
+	if receipt == nil {
 		return fmt.Errorf("create: %w", err)
 	}
 	t.ledger.created(i, accepted)
-	wait := &carillonv1.WaitJobRequest{Id: receipt.GetId(), Tenant: receipt.GetTenant(), Wait: durationpb.New(t.timeout)}
-	execution, err := t.client.WaitJob(ctx, wait)
 	if err != nil {
 		return fmt.Errorf("wait for the result: %w", err)
 	}

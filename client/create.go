@@ -107,11 +107,15 @@ func (c *Client) createOne(
 	if err != nil {
 		return nil, err
 	}
+	return receiptOf(res), nil
+}
+
+func receiptOf(res *carillonv1.CreateJobResponse) *carillonv1.JobReceipt {
 	return &carillonv1.JobReceipt{
 		Id: res.GetId(), Tenant: res.GetTenant(), Incarnation: res.GetIncarnation(), Version: res.GetVersion(),
 		CreateTime: res.GetCreateTime(), NextTime: res.GetNextTime(), NextTimes: res.GetNextTimes(),
 		FiresPerDay: res.GetFiresPerDay(), Outcome: res.GetOutcome(),
-	}, nil
+	}
 }
 
 // pendingCreate is one caller's create, queued in the merger or in flight.

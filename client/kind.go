@@ -121,13 +121,39 @@ func (k Kind[A, R]) Register(handlers map[string]Handler, f func(ctx context.Con
 func (k Kind[A, R]) Wait(ctx context.Context, c *Client, receipt Receipt) (result R, err error) {
 	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID, Tenant: receipt.Tenant})
 	if err == nil && receipt.Incarnation != 0 && e.GetIncarnation() != receipt.Incarnation {
-		return result, fmt.Errorf("%w: job %q was removed, and its id now belongs to another job", ErrNotFound, receipt.ID)
-	}
-	for err == nil && e.GetReplacedBy() != "" {
-		e, err = c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: e.GetReplacedBy(), Tenant: receipt.Tenant})
+		return result, errIDReused(receipt.ID)
 	}
 	if err != nil {
 		return result, err
+	}
+	return k.latestResult(ctx, c, receipt.Tenant, e)
+}
+
+// CreateAndWait is [Kind.Create] followed by [Kind.Wait], in one request if the job is
+// quick; see [Client.CreateAndWait]. If the job was created, the receipt has its id even
+// with an error, so that Wait can continue.
+func (k Kind[A, R]) CreateAndWait(ctx context.Context, c *Client, arg A, options Job) (result R, receipt Receipt, err error) {
+	job, err := k.Job(arg, options)
+	if err != nil {
+		return result, receipt, err
+	}
+	created, e, err := c.CreateAndWait(ctx, job.Request())
+	if created != nil {
+		receipt = newReceipt(created)
+	}
+	if err == nil {
+		result, err = k.latestResult(ctx, c, receipt.Tenant, e)
+	}
+	return result, receipt, err
+}
+
+// latestResult returns the result of an execution that has ended, or of the debounced job that replaced it.
+func (k Kind[A, R]) latestResult(ctx context.Context, c *Client, tenant string, e *carillonv1.Execution) (result R, err error) {
+	for e.GetReplacedBy() != "" {
+		e, err = c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: e.GetReplacedBy(), Tenant: tenant})
+		if err != nil {
+			return result, err
+		}
 	}
 	return k.Result(e)
 }

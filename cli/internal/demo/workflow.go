@@ -45,12 +45,9 @@ func (d *demonstration) workflow(ctx context.Context) (err error) {
 		err = errors.Join(err, <-stopped)
 	}()
 	fmt.Fprintln(d.out, "\nWorkflow billing: list the customers, charge each one, then report; alert only if a step fails")
-	if _, err := d.api.Create(ctx, client.Job{ID: "billing", Queue: "demo", Steps: billingSteps()}); err != nil {
-		return fmt.Errorf("create the workflow: %w", err)
-	}
-	run, err := d.api.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: "billing"})
+	_, run, err := d.api.CreateAndWait(ctx, client.Job{ID: "billing", Queue: "demo", Steps: billingSteps()}.Request())
 	if err != nil {
-		return fmt.Errorf("wait for the workflow: %w", err)
+		return fmt.Errorf("run the workflow: %w", err)
 	}
 	steps, err := d.api.ListStepsPage(ctx, &carillonv1.ListStepsRequest{Id: run.GetId()})
 	if err != nil {

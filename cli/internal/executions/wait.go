@@ -34,7 +34,8 @@ func waitExecutionCommand() *cmd.Command {
 		Flags: WaitFlags,
 		Action: cmd.Remote(func(ctx context.Context, c *cmd.Call) error {
 			id := c.Args().First()
-			return Wait(ctx, c, "execution "+id, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
+			name := func() string { return "execution " + id }
+			return Wait(ctx, c, name, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
 				return c.Client.WaitExecution(ctx, &carillonv1.GetExecutionRequest{Id: id, Wait: limit})
 			})
 		}),
@@ -59,11 +60,12 @@ func ReadWaitFlags(c *cmd.Call) (*durationpb.Duration, error) {
 	return limit, err
 }
 
-// Wait calls wait within the limits that the flags set, and prints the outcome. timed expires with --timeout, and name
-// describes what is awaited.
-func Wait(
-	timed context.Context, c *cmd.Call, name string, wait func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error),
-) error {
+// WaitFunc waits for an execution to end. limit is nil if there is none.
+type WaitFunc func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error)
+
+// Wait calls wait within the limits that the flags set, and prints the outcome. timed expires with --timeout. name describes what was
+// awaited, and is called after wait, which may have created it.
+func Wait(timed context.Context, c *cmd.Call, name func() string, wait WaitFunc) error {
 	limit, err := ReadWaitFlags(c)
 	if err != nil {
 		return err
@@ -82,17 +84,17 @@ func Wait(
 		if e == nil {
 			state = "paused"
 		}
-		err = fmt.Errorf("%s has %w: it is %s", name, err, state)
+		err = fmt.Errorf("%s has %w: it is %s", name(), err, state)
 	case err != nil:
 		return err
 	case e.GetReplacedBy() != "":
 		err = fmt.Errorf("%s %w: it was replaced by job %s, which has the same debounce key; 'jobs wait --follow-replacements' waits for that job",
-			name, exit.ErrUnsuccessful, e.GetReplacedBy())
+			name(), exit.ErrUnsuccessful, e.GetReplacedBy())
 	case e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 		if e.GetError() != "" {
 			state += ": " + cell.FirstLine(e.GetError())
 		}
-		err = fmt.Errorf("%s %w: %s", name, exit.ErrUnsuccessful, state)
+		err = fmt.Errorf("%s %w: %s", name(), exit.ErrUnsuccessful, state)
 	}
 	return errors.Join(err, showAwaited(c, e), printBlockersOf(c, c.Print.Err, e))
 }

@@ -84,11 +84,11 @@ func createJob(ctx context.Context, c *cmd.Call) error {
 	if err := checkCreateWait(c, spec); err != nil {
 		return err
 	}
+	if c.Bool("wait") {
+		return createAndWait(ctx, c, &carillonv1.CreateJobRequest{Job: spec, IdempotencyKey: c.String("idempotency-key")})
+	}
 	receipt, err := c.Client.CreateJob(ctx, spec, client.WithIdempotencyKey(c.String("idempotency-key")))
 	if err != nil {
-		return err
-	}
-	if waited, err := waitForCreated(c, receipt); waited || err != nil {
 		return err
 	}
 	rows := [][]string{

@@ -3,7 +3,6 @@ package jobs
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -33,7 +32,11 @@ func waitCommand() *cmd.Command {
 			carillon jobs wait resize-42 --raw > thumbnail.png`,
 		Flags: waitFlags,
 		Action: cmd.Remote(func(ctx context.Context, c *cmd.Call) error {
-			return waitForJob(ctx, c, c.Tenant, c.Args().First(), 0)
+			id := c.Args().First()
+			name := func() string { return "job " + id }
+			return waitForJob(ctx, c, name, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
+				return c.Client.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: id, Tenant: c.Tenant, Wait: limit})
+			})
 		}),
 	}
 }
@@ -61,16 +64,16 @@ func checkCreateWait(c *cmd.Call, spec *carillonv1.JobSpec) error {
 	return err
 }
 
-// waitForCreated waits for a new job's result if the flags ask for it, and reports whether they do. It then prints the result in
-// place of the receipt.
-func waitForCreated(c *cmd.Call, receipt *carillonv1.JobReceipt) (waited bool, err error) {
-	if !c.Bool("wait") {
-		return false, nil
-	}
-	ctx, cancel := context.WithTimeout(c.Context.Context, c.Duration("timeout"))
-	defer cancel()
-	err = waitForJob(ctx, c, receipt.GetTenant(), receipt.GetId(), receipt.GetIncarnation())
-	if err != nil && !errors.Is(err, exit.ErrUnsuccessful) && !errors.Is(err, client.ErrNotFound) {
+// createAndWait creates a job and prints its result in place of the receipt.
+func createAndWait(timed context.Context, c *cmd.Call, req *carillonv1.CreateJobRequest) error {
+	var receipt *carillonv1.JobReceipt
+	name := func() string { return "job " + receipt.GetId() }
+	err := waitForJob(timed, c, name, func(ctx context.Context, limit *durationpb.Duration) (e *carillonv1.Execution, err error) {
+		req.Wait = limit
+		receipt, e, err = c.Client.CreateAndWait(ctx, req)
+		return e, err
+	})
+	if receipt != nil && err != nil && !errors.Is(err, exit.ErrUnsuccessful) && !errors.Is(err, client.ErrNotFound) {
 		// The id may have been generated, and this is the only place that shows it.
 		again := []string{"jobs", "wait"}
 		if receipt.GetTenant() != connection.DefaultTenant {
@@ -81,24 +84,20 @@ func waitForCreated(c *cmd.Call, receipt *carillonv1.JobReceipt) (waited bool, e
 		}
 		_ = c.Print.Notef("The job was created. To keep waiting, run: carillon %s", output.ShellWords(append(again, receipt.GetId())...))
 	}
-	return true, err
+	return err
 }
 
-// waitForJob waits for a one-shot job and prints the outcome. An incarnation of 0 matches any job with the id.
-func waitForJob(timed context.Context, c *cmd.Call, tenant, id string, incarnation uint64) error {
-	return executions.Wait(timed, c, "job "+id, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
+// waitForJob calls wait, follows the job's replacements if the flags ask for that, and prints the outcome.
+func waitForJob(timed context.Context, c *cmd.Call, name func() string, wait executions.WaitFunc) error {
+	return executions.Wait(timed, c, name, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
 		deadline := time.Now().Add(limit.AsDuration())
-		for {
-			e, err := c.Client.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: id, Tenant: tenant, Wait: limit})
-			if e != nil && incarnation != 0 && e.GetIncarnation() != incarnation {
-				return nil, fmt.Errorf("wait for job %s: %w: it was deleted, and another job now has its id", id, client.ErrNotFound)
-			}
-			if err != nil || e.GetReplacedBy() == "" || !c.Bool("follow-replacements") {
-				return e, err
-			}
-			if id, incarnation = e.GetReplacedBy(), 0; limit != nil {
+		e, err := wait(ctx, limit)
+		for err == nil && e.GetReplacedBy() != "" && c.Bool("follow-replacements") {
+			if limit != nil {
 				limit = durationpb.New(max(0, time.Until(deadline)))
 			}
+			e, err = c.Client.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: e.GetReplacedBy(), Tenant: e.GetTenant(), Wait: limit})
 		}
+		return e, err
 	})
 }

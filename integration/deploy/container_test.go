@@ -149,6 +149,12 @@ func (e *engine) localize(c container, text string) string {
 
 // create writes a container's files, and forwards its outer address until the test ends.
 func (e *engine) create(c container) {
+	e.writeFiles(c)
+	forward(e.t, e.outerIP(c.host)+e.port, func() string { return e.innerIP(c.host) + e.port })
+}
+
+// writeFiles creates a container's volumes, and writes or replaces its files.
+func (e *engine) writeFiles(c container) {
 	own := func(path string, owner int) {
 		if os.Geteuid() == 0 {
 			check(e.t, os.Chown(path, owner, c.user))
@@ -166,10 +172,10 @@ func (e *engine) create(c container) {
 		if os.Geteuid() != 0 { // the file cannot belong to root
 			f.mode &= 0o700
 		}
+		check(e.t, os.RemoveAll(path)) // it may be read-only
 		check(e.t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, f.content, f.mode), os.Chmod(path, f.mode)))
 		own(path, f.owner)
 	}
-	forward(e.t, e.outerIP(c.host)+e.port, func() string { return e.innerIP(c.host) + e.port })
 }
 
 // forward passes each connection to the address that to returns.

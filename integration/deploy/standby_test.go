@@ -3,7 +3,10 @@
 package deploy
 
 import (
+	"io"
 	"net/http"
+	"os"
+	"reflect"
 	"regexp"
 	"testing"
 	"time"
@@ -44,6 +47,55 @@ connectors:
 		}
 		if time.Now().After(deadline) {
 			t.Fatalf("the status does not match %s:\n%s", want, status)
+		}
+	}
+}
+
+func TestTheHomesEmptyPodsWaitForTheOtherRegion(t *testing.T) {
+	t.Parallel()
+	const shared = "credentials: {secretName: carillon-credentials}\ntls: {secretName: carillon-tls}\n"
+	first := render(t, shared+"locality: {region: eu}")
+	standby := renderAs(t, "carillon-us", shared+"locality: {region: us}\nstandby: {join: ['"+first.host(0)+port+"']}")
+	home := render(t, shared+"locality: {region: eu}\nstandby: {join: ['"+standby.host(0)+port+"']}")
+	if !reflect.DeepEqual(first.statefulSet().Spec.Template, home.statefulSet().Spec.Template) {
+		t.Error("naming the standby's pods restarts the home's")
+	}
+	e := newEngine(t, home.host(0), home.host(1), home.host(2), standby.host(0))
+	for i := range 3 {
+		e.create(first.pod(e, i))
+	}
+	run := func(r release, path string, status int) (stop func()) {
+		var stops []func()
+		for i := range 3 {
+			e.writeFiles(r.pod(e, i))
+			stops = append(stops, e.start(r.pod(e, i)))
+		}
+		for i := range 3 {
+			e.await(r.pod(e, i), path, status)
+		}
+		return func() {
+			for _, stop := range stops {
+				stop()
+			}
+		}
+	}
+	run(first, "/readyz", http.StatusOK)()
+	run(home, "/readyz", http.StatusOK)() // with their volumes, they need no standby
+	for i := range 3 {
+		check(t, os.RemoveAll(e.path(home.pod(e, i).name+"/var/lib/carillon/data")))
+	}
+	run(home, "/healthz", http.StatusOK)
+	// The first pod would form a cluster once it has seen that the other two are empty.
+	want := regexp.MustCompile(`(is not in a cluster yet.*){2}` + e.outerIP(standby.host(0)) + e.port + " does not answer")
+	for deadline := time.Now().Add(timeout); ; time.Sleep(200 * time.Millisecond) {
+		res := must(http.Get("http://" + e.innerIP(home.host(0)) + e.port + "/readyz"))
+		reasons := must(io.ReadAll(res.Body))
+		res.Body.Close()
+		if want.Match(reasons) {
+			return
+		}
+		if res.StatusCode == http.StatusOK || time.Now().After(deadline) {
+			t.Fatalf("the first pod does not wait for the standby: %s", reasons)
 		}
 	}
 }

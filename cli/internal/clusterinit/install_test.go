@@ -3,10 +3,13 @@
 package clusterinit
 
 import (
+	"cmp"
+	"errors"
 	"maps"
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -69,6 +72,23 @@ func TestAnUpdateKeepsTheNodesOwnSettingsAndKeys(t *testing.T) {
 	wantSetting(t, "../"+m.path(configFile), "allowed-host", "jobs.example.com")
 	if got := m.changedBy(func() { m.install(exit.OK, "") }); got != "" {
 		t.Errorf("a repeated update changed %q", got)
+	}
+}
+
+func TestInstalledFilesGetTheOwnerAndModeOfTheNodesFiles(t *testing.T) {
+	m := customizedMachine(t)
+	owner := cmp.Or(os.Geteuid(), 4242) // only root can give files away
+	for _, name := range []string{dataKeyFile, certKeyFile} {
+		check(t, errors.Join(os.Chown(m.path(name), owner, -1), os.Chmod(m.path(name), 0o400)))
+	}
+	takeStep(t, "trust")
+	m.install(exit.OK, "")
+	for _, name := range []string{additionalSecretFile, certKeyFile} {
+		info, err := os.Stat(m.path(name))
+		check(t, err)
+		if got := int(info.Sys().(*syscall.Stat_t).Uid); got != owner || info.Mode() != 0o400 {
+			t.Errorf("%s has the owner %d and the mode %v", name, got, info.Mode())
+		}
 	}
 }
 

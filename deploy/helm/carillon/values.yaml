@@ -32,8 +32,9 @@ connectors:
   outboxes: []
 
 standby:
-  # Join the cluster of the nodes at these addresses (HOST:PORT) instead of forming one. Run `carillon region set` there first.
-  # This release needs another name, the same credentials, and a locality with the standby region.
+  # The addresses (HOST:PORT) of the pods in the other region. Set this in both releases, in the home's once its cluster has formed.
+  # A release with it never forms a cluster, so after a failover the old home's empty pods wait for the new home.
+  # The standby's release needs another name, the same credentials, and a locality with its region. Run `carillon region set` first.
   join: []
 
 credentials:

@@ -11,16 +11,17 @@
 {{- if and $region .Values.locality.fromPodLabels }}
   {{- fail "set only one of locality.fromPodLabels and locality.region" }}
 {{- end }}
-{{- $home := (.Values.standby | default dict).join }}
-{{- if and $home (not $region) (not .Values.locality.fromPodLabels) }}
+{{- $otherRegion := (.Values.standby | default dict).join }}
+{{- if and $otherRegion (not $region) (not .Values.locality.fromPodLabels) }}
   {{- fail "standby.join needs locality.region or locality.fromPodLabels" }}
 {{- end }}
-{{- range $home }}
+{{- range $otherRegion }}
   {{- if regexMatch (printf "^%s-[0-9]+[.]" $name) . }}
-    {{- fail "standby.join: the home's pods have the same names as these; install the standby under another release name" }}
+    {{- fail "standby.join: the other region's pods have the same names as these; install the standby under another release name" }}
   {{- end }}
 {{- end }}
 # Each pod has its own file, because the first three form the cluster and the others join it. The spare files are for kubectl scale.
+# With another region, all pods join: three empty ones cannot tell whether the cluster lives on there.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -43,14 +44,14 @@ data:
     {{- with $locality }}
     locality: {{ . | quote }}
     {{- end }}
-    {{- if and (lt $pod 3) (not $home) }}
+    {{- if and (lt $pod 3) (not $otherRegion) }}
     peers:
       {{- range until 3 }}
       {{ $name }}-{{ . }}: {{ $name }}-{{ . }}.{{ $domain }}:7070
       {{- end }}
     {{- else }}
     join:
-      {{- range $home }}
+      {{- range $otherRegion }}
       - {{ . | quote }}
       {{- end }}
       {{- /* After a failover, a standby's new pod can only join through its own release. */}}

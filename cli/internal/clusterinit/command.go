@@ -45,7 +45,8 @@ func Command() *cmd.Command {
 		Sections: []cmd.Section{{Heading: cmd.Common, Names: "node dir host"}},
 		Flags: []flags.Flag{
 			flags.String("dir", "`DIRECTORY` to write to").Required(),
-			flags.Strings("node", "Change a `NODE` or add one to the current home, as NAME=HOST:PORT[,zone=ZONE][,region=REGION]; repeatable"),
+			flags.Strings("node",
+				"Change a `NODE` or add one to the current home, as NAME=HOST:PORT[,zone=ZONE][,region=REGION]; repeatable"),
 			flags.String("region", "`REGION` of the nodes in --node, which is the cluster's first home"),
 			flags.Strings("standby", "Change a `NODE` or add one to the current standby region, written like --node; repeatable"),
 			flags.String("standby-region", "`REGION` of the nodes in --standby"),

@@ -56,7 +56,8 @@ func currentHome(ctx context.Context, dir string, l layout, print output.Notices
 	case ctx.Err() != nil:
 		return "", ctx.Err()
 	case refusal >= 0:
-		return "", fmt.Errorf("the kit's credentials cannot read the current home from %s (%v); %s", nodes[refusal].Name, errs[refusal], explicit)
+		return "", fmt.Errorf("the kit's credentials cannot read the current home from %s (%v); %s",
+			nodes[refusal].Name, errs[refusal], explicit)
 	}
 	print.Warnf("no node has reported the current home, so it is taken to be %s; if it has moved, use --remove, and %s", l.Region, explicit)
 	return l.Region, nil

@@ -113,7 +113,9 @@ func (m *machine) callerTLS() *tls.Config {
 	}
 	pool, err := certs.ParsePool(authorities)
 	check(m.t, err)
-	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: pool, ClientAuth: tls.VerifyClientCertIfGiven, NextProtos: []string{"h2"}}
+	return &tls.Config{
+		Certificates: []tls.Certificate{pair}, ClientCAs: pool, ClientAuth: tls.VerifyClientCertIfGiven, NextProtos: []string{"h2"},
+	}
 }
 
 func (m *machine) restart() {
@@ -128,7 +130,8 @@ func (m *machine) restart() {
 		w.Header().Set("Content-Type", "application/proto")
 		_, _ = w.Write(body) // the caller reports a failure
 	})
-	mux, err := peer.NewMux(peer.MuxConfig{Listener: m.listen(), TLS: m.credentials(), PublicTLS: true, Logger: slog.New(slog.DiscardHandler)})
+	discard := slog.New(slog.DiscardHandler)
+	mux, err := peer.NewMux(peer.MuxConfig{Listener: m.listen(), TLS: m.credentials(), PublicTLS: true, Logger: discard})
 	check(m.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

@@ -12,7 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/certs"
-	"github.com/carillon-scheduler/carillon/node/peer"
+	"github.com/carillon-scheduler/carillon/node"
 )
 
 const (
@@ -48,7 +48,8 @@ func (r replacement) checkProgress(ctx context.Context, nodes []member) error {
 	if err == nil {
 		return nil
 	}
-	return errors.Join(fmt.Errorf("%w: not every node has taken the step %s, so nothing was changed", client.ErrFailedPrecondition, r.step), err,
+	return errors.Join(
+		fmt.Errorf("%w: not every node has taken the step %s, so nothing was changed", client.ErrFailedPrecondition, r.step), err,
 		errors.New("install the current files on each of them and restart it; if a node is down and will get its files before it starts, "+
 			"add --skip-node NAME"))
 }
@@ -99,28 +100,7 @@ func (r replacement) checkAsCaller(ctx context.Context, address string) error {
 
 // connectAsNode connects with a certificate from the secret own, to a node whose certificate is from own or other.
 func connectAsNode(ctx context.Context, address string, own, other []byte) error {
-	ownSecret, ownErr := peer.ParseSecret(own)
-	otherSecret, otherErr := peer.ParseSecret(other)
-	if err := errors.Join(ownErr, otherErr); err != nil {
-		return err
-	}
-	connectAfter := func(last peer.Failover) error {
-		credentials, err := peer.NewCredentialsAfter(ownSecret, probeName, last, func(peer.Failover, bool) {})
-		if err == nil {
-			credentials, err = credentials.Accepting(otherSecret)
-		}
-		if err != nil {
-			return err
-		}
-		return handshake(ctx, address, credentials.ClientConfig())
-	}
-	// A node connects only to those that have had the same failover. Its certificate names that one before ours is sent.
-	var mismatch *peer.MismatchError
-	err := connectAfter(peer.Failover{})
-	if errors.As(err, &mismatch) {
-		return connectAfter(mismatch.Theirs)
-	}
-	return err
+	return node.ConnectAsPeer(probeName, own, other, func(config *tls.Config) error { return handshake(ctx, address, config) })
 }
 
 // callerView is what a node shows to a caller in a handshake.

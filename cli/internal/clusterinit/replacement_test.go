@@ -71,8 +71,9 @@ func TestReplacingTheAuthorityCutsNobodyOffAndLeavesNothingOld(t *testing.T) {
 	initialize(t, "--replace-authority finish", exit.OK, "No replacement is in progress")
 	initialize(t, "", exit.OK, "")
 	expectNoOutage(t, machines, callers)
+	replaced := []string{"recovery-kit/ca.pem", "recovery-kit/ca-key.pem", "recovery-kit/cluster-secret", "etc/n1/server-key.pem"}
 	for name, text := range readFiles(t) {
-		for _, old := range []string{"recovery-kit/ca.pem", "recovery-kit/ca-key.pem", "recovery-kit/cluster-secret", "etc/n1/server-key.pem"} {
+		for _, old := range replaced {
 			if strings.Contains(text, before[old]) {
 				t.Errorf("%s still has the old %s", name, old)
 			}
@@ -146,7 +147,8 @@ func TestAnInterruptedStepIsCompletedByRepeatingIt(t *testing.T) {
 		takeStep(t, step+unchecked)
 		after := readFiles(t)
 		for name, text := range before {
-			if text == after[name] || strings.HasSuffix(name, "/"+stepFile) || strings.HasPrefix(name, "n2") || strings.HasPrefix(name, "n3") {
+			isLikeN1 := strings.HasPrefix(name, "n2") || strings.HasPrefix(name, "n3")
+			if text == after[name] || strings.HasSuffix(name, "/"+stepFile) || isLikeN1 {
 				continue
 			}
 			write(t, name, text)

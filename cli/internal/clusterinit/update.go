@@ -129,8 +129,8 @@ func (u update) plan(warnf func(string, ...any)) (changes map[string][]byte, kep
 // checkDirectories refuses an incomplete copy, and a destination without a node.
 func (u update) checkDirectories() error {
 	if !strings.Contains(string(u.installed.files[configFile]), marker) {
-		return fmt.Errorf("%s has no %s from 'carillon cluster init'; for a new node, copy the files instead: sudo install -o carillon -m 600 %s %s",
-			u.installed.dir, configFile, u.source.path("*"), u.installed.dir)
+		return fmt.Errorf("%s has no %s from 'carillon cluster init'; for a new node, copy the files instead: "+
+			"sudo install -o carillon -m 600 %s %s", u.installed.dir, configFile, u.source.path("*"), u.installed.dir)
 	}
 	required := []string{certFile, certKeyFile}
 	if len(u.source.files) > len(required) {
@@ -160,7 +160,8 @@ func (u update) checkSameNode() error {
 	sharesSecret := u.installed.hasSecret(u.source.files[secretFile]) || u.installed.hasSecret(u.source.files[additionalSecretFile])
 	if u.installed.has(secretFile) && !sharesSecret {
 		return fmt.Errorf("%s and %s have no cluster secret in common; if you have rotated it yourself, put the current one in the kit, "+
-			"and if this node has missed the steps of --replace-authority, delete %s", u.source.dir, u.installed.dir, u.installed.path(secretFile))
+			"and if this node has missed the steps of --replace-authority, delete %s",
+			u.source.dir, u.installed.dir, u.installed.path(secretFile))
 	}
 	return nil
 }

@@ -39,7 +39,8 @@ type writer struct {
 
 func (w writer) emptyReport() report {
 	return report{
-		Nodes: []nodeReport{}, RecoveryKit: w.kit.dir, Contexts: filepath.Join(w.dir, adminDir, contextsFile), ArchiveTo: w.layout.Archive.To,
+		Nodes: []nodeReport{}, RecoveryKit: w.kit.dir, Contexts: filepath.Join(w.dir, adminDir, contextsFile),
+		ArchiveTo: w.layout.Archive.To,
 	}
 }
 

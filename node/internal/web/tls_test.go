@@ -278,7 +278,8 @@ func TestAnOpenConnectionDoesNotOutliveItsClientAuthority(t *testing.T) {
 		files := writeFiles(t.TempDir(), old, "server")
 		c := must(LoadCertificates(files, discard))
 		url := "https://" + servePort(t, c, false, 16, nil)
-		transport := &http.Transport{TLSClientConfig: presenting(must(must(old.Client(time.Hour, "worker")).TLS())), ForceAttemptHTTP2: http2}
+		worker := must(must(old.Client(time.Hour, "worker")).TLS())
+		transport := &http.Transport{TLSClientConfig: presenting(worker), ForceAttemptHTTP2: http2}
 		defer transport.CloseIdleConnections()
 		expect := func(authorities, want string) {
 			t.Helper()

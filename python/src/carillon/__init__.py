@@ -18,7 +18,17 @@ from ._durable.journal import Suspended
 from ._journal_views import JournalEntry, Suspension
 from .app import App, Job, Task
 from .client import AsyncClient, Client, JobHandle
-from .errors import BatchError, Cancelled, CarillonError, JobFailed, ResultTruncated, ResultUnavailable, StepFailed, WorkerStuck
+from .errors import (
+    BatchError,
+    Cancelled,
+    CarillonError,
+    JobFailed,
+    JobNotFinished,
+    ResultTruncated,
+    ResultUnavailable,
+    StepFailed,
+    WorkerStuck,
+)
 from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, StepRunner, current
 from .options import Options, Recurrence, Retry
 from .outbox import once, once_async
@@ -39,6 +49,7 @@ __all__ = [
     "Job",
     "JobFailed",
     "JobHandle",
+    "JobNotFinished",
     "JournalEntry",
     "NonRetryable",
     "Options",

@@ -21,6 +21,8 @@ log = logging.getLogger("carillon")
 
 TRY_TIMEOUT = 10.0
 """Limits one try, so that a frozen node costs a try and not the whole call."""
+TOO_OLD = "the server is too old to support"
+"""Begins the message of a call that no node would understand."""
 _LAST_TRY_MARGIN = 0.5
 _WARNING_INTERVAL = 60.0
 _MAX_IN_FLIGHT = 32
@@ -152,7 +154,7 @@ class Connection:
                 with contextlib.suppress(CarillonError):
                     node, have = other, max(have, await other.revision(needed, min(timeout, 3)))
         if have < needed:
-            why = f"the server is too old to support {option} (it has API revision {have}, and this needs {needed})"
+            why = f"{TOO_OLD} {option} (it has API revision {have}, and this needs {needed})"
             raise CarillonError("failed_precondition", f"{why}; upgrade the server first", not_applied=True)
         return node
 

@@ -14,7 +14,7 @@ from . import _values
 from ._settings import ClientOptions
 from ._signature import Signature
 from ._tracing import with_trace
-from ._wire import Message
+from ._wire import Duration, Message
 from .client import Client, JobHandle
 from .execution import Execution
 from .options import Options, Recurrence, job_spec, merge_options
@@ -45,6 +45,13 @@ class Job(Generic[R_co]):
 
     async def enqueue_async(self) -> JobHandle[R_co]:
         return await self.app.client.aio.enqueue(self)
+
+    def enqueue_and_wait(self, timeout: Duration | None = None) -> R_co:
+        """Enqueues the job and returns its result, as AsyncClient.enqueue_and_wait describes."""
+        return self.app.client.enqueue_and_wait(self, timeout)
+
+    async def enqueue_and_wait_async(self, timeout: Duration | None = None) -> R_co:
+        return await self.app.client.aio.enqueue_and_wait(self, timeout)
 
     def schedule(self, id: str, **recurrence: Unpack[Recurrence]) -> None:
         """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from . import _background, _values, _waiting
 from ._connection import Connection
-from ._creates import create_many, create_request, request_revision
+from ._create_wait import CreateWait, create, create_wait_of
+from ._creates import create_many, create_request
 from ._journal_views import JournalEntry, Suspension
 from ._results import result_of, state_of
 from ._schedule_sets import ScheduleSync
@@ -72,10 +73,20 @@ class AsyncClient:
     async def enqueue(self, job: _Job[R]) -> JobHandle[R]:
         """Returns when the job is stored durably."""
         request = create_request(job.spec, job.idempotency_key, job.create_before)
-        receipt = await self._carillon_run(
-            lambda connection: connection.call("JobService/CreateJob", request, revision=request_revision(request))
-        )
+        wait = create_wait_of(job)
+        receipt = await self._carillon_run(lambda connection: create(connection, request, wait))
         return JobHandle(self, receipt, job.result_type)
+
+    async def enqueue_and_wait(self, job: _Job[R], timeout: Duration | None = None) -> R:
+        """Enqueues a job and returns its result, as JobHandle.result does. A job that ends within 250 ms takes a single request.
+
+        If the job was created but the wait fails, the JobNotFinished or CarillonError has its job_id, from which handle can continue.
+        """
+        call = CreateWait(job, timeout)
+        with call.enqueueing():
+            handle = await self.enqueue(job)
+        with call.waiting(handle.id):
+            return await handle.result_async(call.left())
 
     async def enqueue_many(self, jobs: Iterable[_Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each.
@@ -183,6 +194,13 @@ class Client:
     def enqueue(self, job: _Job[R]) -> JobHandle[R]:
         return _background.run(self.aio.enqueue(job))
 
+    def enqueue_and_wait(self, job: _Job[R], timeout: Duration | None = None) -> R:
+        call = CreateWait(job, timeout)
+        with call.enqueueing():
+            handle = self.enqueue(job)
+        with call.waiting(handle.id):
+            return handle.result(call.left())
+
     def enqueue_many(self, jobs: Iterable[_Job[R]]) -> list[JobHandle[R]]:
         return _background.run(self.aio.enqueue_many(list(jobs)))  # A generator must run in its caller's thread.
 
@@ -226,6 +244,7 @@ class JobHandle(Generic[R_co]):
         """Whether the unique or debounce key matched an earlier job."""
         self._client = client
         self._result_type = result_type
+        self._carillon_ended: Message | None = receipt.get("execution") if receipt.get("finished") else None
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.id}>"
@@ -331,6 +350,9 @@ class JobHandle(Generic[R_co]):
         return dict(response.get("execution", {}))
 
     async def _wait(self, timeout: Duration | None) -> Message | None:
+        ended, self._carillon_ended = self._carillon_ended, None  # It is used once, because a dead letter can be requeued.
+        if ended:
+            return ended
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
         return await self._client._carillon_run(lambda connection: self._poll(connection, deadline))
 

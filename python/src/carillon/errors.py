@@ -8,6 +8,9 @@ from typing import Any
 class CarillonError(Exception):
     """A call, or one item of a batch, has failed."""
 
+    job_id: str | None = None
+    """Is set by enqueue_and_wait if the job was created and only the wait has failed."""
+
     def __init__(self, code: str, message: str = "", *, not_applied: bool = False, retry_after: float | None = None) -> None:
         super().__init__(code, message)
         self.code = code
@@ -51,6 +54,17 @@ class JobFailed(Exception):
 
     def __str__(self) -> str:
         return f"job {self.job_id} is {self.state}" + (f": {self.error}" if self.error else "")
+
+
+class JobNotFinished(TimeoutError):
+    """The timeout of enqueue_and_wait has passed. The job continues."""
+
+    def __init__(self, job_id: str) -> None:
+        super().__init__(job_id)
+        self.job_id = job_id
+
+    def __str__(self) -> str:
+        return f"job {self.job_id} has not finished"
 
 
 class StepFailed(Exception):

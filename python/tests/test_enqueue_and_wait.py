@@ -1,0 +1,69 @@
+"""A caller enqueues a job and waits for its result in one call."""
+
+import asyncio
+import pickle
+
+import pytest
+from support import HANG, Reply, jobs_in
+
+import carillon
+
+
+@pytest.fixture
+def add(make_app, app, proxy, work):
+    """A task whose producer calls through the proxy, and whose worker does not."""
+    app.task(name="add")(lambda a, b: a + b)
+    work(app)
+    return make_app(proxy.address).task(name="add")(lambda a, b: a + b)
+
+
+def methods(proxy):
+    return [call.method for call in proxy.calls if call.method != "GetClock"]
+
+
+@pytest.mark.parametrize("asynchronous", [False, True])
+def test_a_result_in_the_response_needs_no_further_request(add, proxy, queue, asynchronous):
+    job = add.options(idempotency_key=queue).job(1, 2)
+    assert job.enqueue_and_wait(HANG) == 3  # The job has now ended, however slow the machine is.
+    proxy.calls.clear()
+    assert (asyncio.run(job.enqueue_and_wait_async(HANG)) if asynchronous else job.enqueue_and_wait(HANG)) == 3
+    assert methods(proxy) == ["CreateJob"]
+
+
+def test_a_lost_response_creates_no_second_job(add, app, proxy, queue):
+    proxy.lose_first_response("CreateJob")
+    assert add.job(1, 2).enqueue_and_wait(HANG) == 3
+    assert len(jobs_in(app.client, queue)) == 1
+
+
+def test_an_older_server_gets_two_requests(add, proxy):
+    proxy.intercept = lambda call: Reply(200, {"apiRevision": 4}) if call.method == "GetClock" else call.forward()
+    assert add.job(1, 2).enqueue_and_wait(HANG) == 3
+    assert methods(proxy) == ["CreateJob", "WaitJob"]
+    assert "wait" not in proxy.bodies("CreateJob")[0]
+
+
+def test_a_timeout_names_the_job(app):
+    with pytest.raises(TimeoutError) as raised:
+        app.job("a", delay=3600).enqueue_and_wait(0.01)
+    assert isinstance(raised.value, carillon.JobNotFinished)
+    assert app.client.handle(pickle.loads(pickle.dumps(raised.value)).job_id).state() == "waiting"
+
+
+def test_a_failed_wait_names_the_job(make_app, app, proxy):
+    proxy.intercept = lambda call: Reply(403, {"code": "permission_denied"}) if call.method == "WaitJob" else call.forward()
+    with pytest.raises(carillon.CarillonError) as raised:
+        make_app(proxy.address).job("a", delay=3600).enqueue_and_wait(HANG)
+    assert not raised.value.not_applied
+    assert app.client.handle(raised.value.job_id).state() == "waiting"
+
+
+def test_an_override_of_enqueue_is_called_and_its_other_jobs_do_not_wait(add, proxy):
+    class Auditing(carillon.AsyncClient):
+        async def enqueue(self, job):
+            await super().enqueue(add.options(delay=3600).job(0, 0))
+            return await super().enqueue(job)
+
+    add.app.client.aio = Auditing(proxy.address)
+    assert add.job(1, 2).enqueue_and_wait(HANG) == 3
+    assert ["wait" in body for body in proxy.bodies("CreateJob")] == [False, True]

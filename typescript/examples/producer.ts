@@ -3,6 +3,5 @@ import { connectFromEnv } from "@carillon-scheduler/client/node";
 import { sendMail } from "./mail.js";
 
 const carillon = connectFromEnv();
-const job = await sendMail.enqueue(carillon, { to: "ada@example.com" });
-console.log(await job.result());
+console.log(await sendMail.enqueueAndWait(carillon, { to: "ada@example.com" }));
 carillon.close();

@@ -55,6 +55,8 @@ export class CarillonError extends Error {
   readonly notApplied: boolean;
   /** The server said it, not the way to it. */
   readonly answered: boolean;
+  /** Is set by `enqueueAndWait` if the job was created and only the wait has failed. */
+  declare readonly jobId?: string;
 
   constructor(message: string, code: Code, details: Details = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });

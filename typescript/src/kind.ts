@@ -4,7 +4,7 @@ import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
-import { NeedsNewerWorker } from "./errors.js";
+import { CarillonError, NeedsNewerWorker } from "./errors.js";
 import { loggerOf, type Execution } from "./execution.js";
 import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
@@ -12,13 +12,13 @@ import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_p
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
 import { findIgnored } from "./ignored.js";
 import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
-import { decodeResultKey } from "./keys.js";
+import { decodeResultKey, endedKey, willWaitKey } from "./keys.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
 import { makeStep, type StepOptions, type TypedStep } from "./step.js";
 import { warnOfUsage } from "./usage.js";
-import type { WaitOptions } from "./wait.js";
+import { createWithWait, type WaitOptions } from "./wait.js";
 
 type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
 
@@ -54,6 +54,9 @@ export interface EnqueueOptions extends JobOptions {
   /** Aborts the call. */
   signal?: AbortSignal;
 }
+
+/** How enqueueAndWait asks enqueue to begin the wait. */
+type WillWait = { [willWaitKey]?: true };
 
 /** A job that the server has accepted. */
 export interface Enqueued<Result> {
@@ -145,11 +148,26 @@ export class Kind<Args = void, Result = void> {
 
   /** Creates a job. It runs at once unless the options have a `schedule`. */
   async enqueue(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Enqueued<Result>> {
-    const { idempotencyKey, createBefore, signal, ...fields } = options;
+    const { idempotencyKey, createBefore, signal, [willWaitKey]: willWait, ...fields }: EnqueueOptions & WillWait = options;
     const request = { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
-    const receipt = await carillon.jobs.createJob(request, { signal });
+    const receipt = await (willWait ? createWithWait(carillon.jobs, request, signal) : carillon.jobs.createJob(request, { signal }));
     const { id, tenant } = receipt;
-    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant }) };
+    const known = receipt.finished ? { [endedKey]: receipt.execution } : {};
+    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, ...known }) };
+  }
+
+  /**
+   * Creates a one-shot job and returns its result. A job that ends within 250 ms takes a single request. If the job was created but the
+   * wait fails or is aborted, the `CarillonError` has a `jobId`, with which {@link result} continues the wait.
+   */
+  async enqueueAndWait(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Result> {
+    const marked: EnqueueOptions & WillWait = { ...options, [willWaitKey]: true };
+    const job = await this.enqueue(carillon, args, marked); // A subclass may have overridden it.
+    try {
+      return await job.result({ signal: options.signal });
+    } catch (error) {
+      throw error instanceof CarillonError ? Object.assign(error, { jobId: job.id, notApplied: false }) : error;
+    }
   }
 
   /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed}, `ResultTruncated` or `ResultUnavailable`. */

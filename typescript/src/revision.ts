@@ -11,6 +11,13 @@ const recheckMs = 1000;
 /** How long a node other than the one in use has to report its revision. */
 const otherMs = 3000;
 
+const tooOld = "the server is too old to support";
+
+/** Reports whether a call failed because no node would understand its request. */
+export function isTooOld(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && error.code === Code.FailedPrecondition && error.message.includes(tooOld);
+}
+
 /** The try that needs a revision. Its headers are passed on, because they may hold its credentials. */
 export interface Try {
   signal: AbortSignal;
@@ -51,7 +58,7 @@ export class Revisions {
       have = Math.max(have, await this.#refresh(chosen, { ...by, deadline }).catch(() => 0));
     }
     if (have < need.revision) {
-      const why = `the server is too old to support ${need.field} (it has API revision ${have}, and this needs ${need.revision})`;
+      const why = `${tooOld} ${need.field} (it has API revision ${have}, and this needs ${need.revision})`;
       throw new CarillonError(`${why}; upgrade the server first`, Code.FailedPrecondition, { notApplied: true, answered: true });
     }
     return chosen;

@@ -1,7 +1,14 @@
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { Client } from "@connectrpc/connect";
+import { CarillonError, Code } from "./errors.js";
 import type { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import type { Execution, PayloadFormat } from "./gen/carillon/v1/execution_pb.js";
+import { CreateJobRequestSchema, type CreateJobResponse, type JobService } from "./gen/carillon/v1/job_service_pb.js";
+import { withJobIdentities } from "./identity.js";
+import { endedKey } from "./keys.js";
 import { currentWaitObserver } from "./result-waits.js";
+import { newKey } from "./retry.js";
+import { isTooOld } from "./revision.js";
 import { durationFromMs } from "./time.js";
 
 /** Options for waiting for a job. */
@@ -16,10 +23,39 @@ export interface WaitOptions {
 
 /** How long each long poll waits at the server. */
 const pollMs = 30_000;
+/** How long a create waits. It is short because until it returns, the caller does not have the job's id. */
+const createWaitMs = 250;
+
+/** Creates a job and waits briefly for its end, unless no node supports that. */
+export async function createWithWait(
+  jobs: Client<typeof JobService>,
+  input: MessageInitShape<typeof CreateJobRequestSchema>,
+  signal: AbortSignal | undefined,
+): Promise<CreateJobResponse> {
+  // Both calls have the same identity, because a try of the first may have reached a newer node.
+  const request = withJobIdentities(create(CreateJobRequestSchema, input), newKey);
+  const schedule = request.job?.schedule?.when.case;
+  if (schedule === "every" || schedule === "cron") {
+    throw new CarillonError("a recurring job has no single result to wait for", Code.InvalidArgument, { notApplied: true });
+  }
+  try {
+    return await jobs.createJob({ ...request, wait: durationFromMs(createWaitMs) }, { signal });
+  } catch (first) {
+    if (!isTooOld(first)) {
+      throw first;
+    }
+    return jobs.createJob(request, { signal }).catch((error: unknown) => {
+      throw error instanceof CarillonError && !first.notApplied ? Object.assign(error, { notApplied: false }) : error;
+    });
+  }
+}
 
 /** Repeats the long poll until the job's execution is in a final state. */
 export async function waitForJob(activity: Client<typeof ActivityService>, id: string, options: WaitOptions): Promise<Execution> {
-  const { tenant, payloadFormat, signal } = options;
+  const { tenant, payloadFormat, signal, [endedKey]: ended }: WaitOptions & { [endedKey]?: Execution } = options;
+  if (ended?.jobId === id && !payloadFormat) {
+    return ended;
+  }
   const request = { id, tenant, payloadFormat, wait: durationFromMs(pollMs) };
   const observer = currentWaitObserver();
   observer?.(1);

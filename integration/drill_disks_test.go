@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -109,12 +110,14 @@ func TestDisksStall(t *testing.T) {
 	}
 	d := startDiskDrill(t)
 	victim := d.leader(0)
+	d.moveLeadersTo(victim)
 	var stalls atomic.Int64
 	stop := d.load.repeat(func(ctx context.Context) {
 		d.disks[victim].stall(10 * time.Second)
 		stalls.Add(1)
 		pauseCtx(ctx, time.Second)
 	})
+	d.awaitReplaced(victim, "stalled")
 	victim.awaitReason("disk stalls")
 	victim.awaitAlarmState("disk-stalled", true)
 	var slowest time.Duration
@@ -133,6 +136,33 @@ func TestDisksStall(t *testing.T) {
 
 	victim.claimDuringStall(d.disks)
 	d.awaitReady()
+	d.end()
+}
+
+// A follower that is paused while the other begins to suspect the leader notices the stall 0.8 s later.
+func TestDisksStallWhileAFollowerIsLate(t *testing.T) {
+	if !inDiskNamespace(t) {
+		return
+	}
+	d := startDiskDrill(t)
+	for _, victim := range d.nodes {
+		d.moveLeadersTo(victim)
+		late := d.others(victim)[0]
+		var faults sync.WaitGroup
+		faults.Go(func() { d.disks[victim].stall(10 * time.Second) })
+		faults.Go(func() {
+			pauseCtx(t.Context(), 1400*time.Millisecond)
+			err := late.cmd.Process.Signal(syscall.SIGSTOP)
+			pauseCtx(t.Context(), 900*time.Millisecond)
+			if err := errors.Join(err, late.cmd.Process.Signal(syscall.SIGCONT)); err != nil {
+				t.Error(err)
+			}
+		})
+		d.awaitReplaced(victim, "stalled")
+		faults.Wait()
+		victim.awaitAlarmState("disk-stalled", false)
+		d.load.awaitMore()
+	}
 	d.end()
 }
 

@@ -1,6 +1,8 @@
 package integration
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -135,6 +137,76 @@ func (d *drill) freeze(round int) {
 		d.t.Errorf("%s is %v", changed, job)
 	}
 	d.awaitFiring("leader thawed")
+}
+
+// Each node in turn leads everything and then gets the CPU for 30 ms of every 630, which is too often to be taken for dead.
+func TestDrillLeaderIsStarved(t *testing.T) {
+	if drillLength(t) == 0 {
+		t.Skip("make drills runs this; the simulation covers it by default")
+	}
+	d := startDefaultFleet(t, 3).drill(2)
+	for _, s := range d.nodes {
+		d.moveLeadersTo(s)
+		stop := s.starve(30*time.Millisecond, 630*time.Millisecond)
+		d.awaitReplaced(s, "starved")
+		d.awaitFiring(d.name(s) + " is starved")
+		s.awaitAlarmState("node-slow", true)
+		stop()
+		s.awaitAlarmState("node-slow", false)
+	}
+	if !slices.ContainsFunc(d.nodes, func(s *server) bool { return strings.Contains(s.log.String(), "leader has moved to a faster node") }) {
+		t.Error("no node handed over the control plane")
+	}
+	d.endAndReconcile()
+}
+
+// starve lets the process run for only a part of every period, until stop is called or the test ends.
+func (s *server) starve(run, period time.Duration) (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var starving errgroup.Group
+	starving.Go(func() (err error) {
+		for ctx.Err() == nil && err == nil {
+			err = s.cmd.Process.Signal(syscall.SIGSTOP)
+			pauseCtx(ctx, period-run)
+			err = errors.Join(err, s.cmd.Process.Signal(syscall.SIGCONT))
+			pauseCtx(ctx, run)
+		}
+		return err
+	})
+	stop = func() {
+		cancel()
+		requireOK(s.t, starving.Wait())
+	}
+	s.t.Cleanup(stop)
+	return stop
+}
+
+// moveLeadersTo makes a node the leader of every shard.
+func (f *fleet) moveLeadersTo(s *server) {
+	f.t.Helper()
+	s.awaitStatus(f.name(s)+" leads every shard", func(c *carillonv1.GetClusterResponse) bool {
+		request := &carillonv1.TransferLeaderRequest{To: f.name(s)}
+		for _, one := range c.GetShards() {
+			if !one.GetEstablished() || one.GetLeader() != request.To {
+				request.Shards = append(request.Shards, one.GetId())
+			}
+		}
+		if len(request.Shards) > 0 {
+			_, _ = try(s.cluster().TransferLeader, request) // the next status shows the result
+		}
+		return len(request.Shards) == 0
+	})
+}
+
+// awaitReplaced waits until the other nodes lead every shard, and logs how long that took. It reads their metrics, because a status
+// would wait for the slow node.
+func (f *fleet) awaitReplaced(slow *server, fault string) {
+	f.t.Helper()
+	began, others := time.Now(), f.others(slow)
+	await(f.t, "the other nodes lead every shard", func() bool {
+		return others[0].metric("carillon_shards_led")+others[1].metric("carillon_shards_led") == others[0].metric("carillon_shards")
+	})
+	f.t.Logf("%s was replaced %v after it was %s", f.name(slow), time.Since(began).Round(time.Millisecond), fault)
 }
 
 // staleWrite is sent to a frozen leader and reaches it when it thaws, after another leader has accepted another one.

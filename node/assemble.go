@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -56,6 +57,7 @@ type services struct {
 	leaders    *cluster.Leaders
 	isolation  *cluster.Isolation
 	stalls     *cluster.StalledDisks
+	watchdog   *cluster.Watchdog
 	placement  *cluster.Placement
 	transfers  *cluster.Transfers
 	controller *control.Controller
@@ -239,12 +241,16 @@ func (n *Node) assembleRouting(s *services) {
 		Local: n.local, Peers: n.peers, Leaders: s.leaders, Placement: s.placement, Gossip: s.gossip, Logger: n.logger,
 		DiskStalled: s.stalls.PrefersPeers,
 	})
+	s.watchdog = &cluster.Watchdog{
+		Local: n.local, Peers: n.peers, StalledDisks: s.stalls, YieldControlPlane: n.member.YieldLeadership, Alarms: s.alarms, Logger: n.logger,
+	}
 	s.transfers = &cluster.Transfers{
-		Local: n.local, Peers: n.peers, Placement: s.placement, Router: s.gateway.Router, StalledDisks: s.stalls, Logger: n.logger,
+		Local: n.local, Placement: s.placement, Router: s.gateway.Router, Watchdog: s.watchdog, Logger: n.logger,
 	}
 	s.controller = control.NewController(control.ControllerConfig{
 		Plane: s.plane, Members: n.member.Members, Transfer: s.transfers.MoveForBalance, Logger: n.logger, PackLeaders: n.cfg.PackLeaders,
 		Locality: n.cfg.locality(), CaughtUp: region.NewProgress(s.nodeStatus).CaughtUp,
+		MayLead: func(store string) bool { return s.watchdog.CheckMayLead(store) == nil },
 	})
 }
 
@@ -300,7 +306,7 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 			LogBytes:        tuning.LogTailBytes,
 			ArchiveLogBytes: n.cfg.Archive.heldLogBytes(),
 			Logger:          n.logger,
-			Hooks:           s.metrics.Hooks(),
+			Hooks:           s.replicaHooks(),
 			Patience:        tuning.MaxQueueDelay,
 			UrgentPatience:  tuning.UrgentQueueDelay,
 			ReadAhead:       s.ahead.Want,
@@ -326,6 +332,17 @@ func (n *Node) assembleShards(s *services, replicas []replica.ReplicaState) (err
 	hosting.Planner = quarantinePlanner{local.Dispatcher, local}
 	local.Host, err = replica.NewHost(hosting, engine, replicas)
 	return err
+}
+
+// replicaHooks passes the replica loop's measurements to the metrics and the watchdog.
+func (s *services) replicaHooks() replica.Hooks {
+	hooks := s.metrics.Hooks()
+	observeSync := hooks.Sync
+	hooks.Sync = func(took time.Duration) {
+		observeSync(took)
+		s.watchdog.NoteSync(took)
+	}
+	return hooks
 }
 
 // assembleAdmin creates the parts that serve operators.

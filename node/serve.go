@@ -64,7 +64,7 @@ func (n *Node) serve(serving context.Context, s *services) {
 	if n.cfg.clustered() {
 		n.servePeers(s)
 		collectors = append(collectors, &observe.ClusterCollector{
-			Local: n.local, Peers: n.peers, Network: n.network, Gateway: s.gateway, Status: s.status,
+			Local: n.local, Peers: n.peers, Network: n.network, Gateway: s.gateway, Status: s.status, Watchdog: s.watchdog,
 		})
 	}
 	// Long polls end at once, so that the calls in progress can finish in time.
@@ -101,11 +101,10 @@ func (n *Node) consoleURL() string {
 
 // servePeers starts the work that only a node with peers has.
 func (n *Node) servePeers(s *services) {
-	n.network.Serve(n.work, cluster.Services{Router: s.gateway.Router, Poller: s.gateway.Poller, Gossip: s.gossip})
+	n.network.Serve(n.work, cluster.Services{Router: s.gateway.Router, Poller: s.gateway.Poller, Gossip: s.gossip, Watchdog: s.watchdog})
 	n.work.Start("tenant usage at other nodes", s.admission.AwaitPeerUsage)
 	n.work.Start("placement", s.placement.Run)
 	n.work.Start("controller", s.controller.Run)
-	n.work.Start("leadership transfer", s.transfers.YieldWhileClockIsUntrusted)
 	n.work.Start("histories of peers", func(ctx context.Context) error {
 		return n.disk.SaveHistories(ctx, n.local.Engine, n.terminator.StorageFailed)
 	})

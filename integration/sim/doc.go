@@ -11,7 +11,8 @@
 // For the first Config.Steps events, the simulation injects faults (upset.go):
 //
 //   - The network loses, repeats and delays messages, and is partitioned in one or both directions.
-//   - Nodes crash and lose unsynced writes, pause singly or all at once, have their clocks stepped, or are lost permanently.
+//   - Nodes crash and lose unsynced writes, pause singly or all at once, are starved of CPU, have their clocks stepped, or are lost
+//     permanently.
 //   - Disks are slow, fail, fill up, are wiped, or are restored from an older copy.
 //   - Dispatchers are discarded and rebuilt, and some have very little memory.
 //   - The control plane is unavailable, expires leases early or late, and responds late or not at all.
@@ -54,9 +55,9 @@
 // # What it leaves out
 //
 // The simulation does not run packages rpc and node, HTTP, or reads through route.Router.View. It imitates the node's failure
-// detection, leader announcements and interest broadcast (routing.go) and its maintenance loops (maintenance.go). It also
-// leaves out replica.Host, the limit on an overloaded node's intake, and the drain of a stopping store. A dispatcher's load of
-// rows is a single event. A cluster is restored only before its first seal.
+// detection and probes (watchdog.go), leader announcements and interest broadcast (routing.go) and its maintenance loops
+// (maintenance.go). It also leaves out replica.Host, the limit on an overloaded node's intake, and the drain of a stopping store.
+// A dispatcher's load of rows is a single event. A cluster is restored only before its first seal.
 //
 // Run replaces crypto/rand.Reader while it runs, so a process may have only one run at a time.
 package sim

@@ -47,6 +47,9 @@ type node struct {
 	// so until space is freed.
 	syncDelay    int64
 	failed, full bool
+	// slowSync is the fixed time of a sync, or 0, and slowSyncEnds is when the last such sync ends. linkDelay is added to the latency
+	// between this node and any other.
+	slowSync, slowSyncEnds, linkDelay int64
 	// lost is set when the node is gone permanently.
 	lost bool
 
@@ -70,7 +73,8 @@ type node struct {
 
 	placement placement
 	// heard is when each other store's last heartbeat arrived.
-	heard map[string]int64
+	heard    map[string]int64
+	watchdog *watchdog
 	// dispatcher is the node's dispatcher.
 	dispatcher *dispatcher
 	routing    *routing
@@ -193,6 +197,7 @@ func (n *node) start() {
 	n.former, n.before, n.placed = map[uint32]formerConf{}, map[uint32]replica.Conf{}, map[*storagev1.Command]uint64{}
 	n.evaluator = n.c.evaluator()
 	n.heard, n.leaderships = map[string]int64{}, map[uint32]*leadership{}
+	n.watchdog = newWatchdog(n)
 	n.permits = &asker{n: n}
 	n.dispatcher = newDispatcher(n)
 	n.routing, n.paths = newRouting(n), mesh.Table{}
@@ -234,15 +239,18 @@ func (n *node) crash(down int64) {
 func (n *node) tick() {
 	n.awake()
 	n.core.Tick()
+	n.watchdog.tick()
 	for _, other := range n.c.peers {
 		if other == n {
 			continue
 		}
-		if other.live() && n.c.net.open(other, n) && !n.c.chance(20) {
+		hasSent := other.live() || other.up() && other.watchdog.sent.at > n.heard[other.store]
+		if hasSent && n.c.net.open(other, n) && !n.c.chance(20) {
 			n.heard[other.store] = n.c.now
+			n.watchdog.received[other.store] = other.watchdog.sent
 			n.routing.heartbeat(other)
 		}
-		n.core.Suspect(other.store, n.c.now-n.heard[other.store] > second)
+		n.core.Suspect(other.store, n.watchdog.suspects(other.store))
 	}
 	n.routing.checkPeers()
 	if !n.c.cfg.NoRelays {
@@ -351,9 +359,12 @@ func (n *node) carryOut(turn replica.Turn) {
 		}
 	}
 	if turn.Wait != nil {
+		if len(n.waits) == 0 {
+			n.watchdog.syncBegan = n.c.now
+		}
 		n.waits = append(n.waits, turn)
 		n.history.syncBegun()
-		n.after(n.c.between(50, n.syncDelay), n.sync)
+		n.after(n.syncTime(), n.sync)
 	}
 	for _, e := range turn.Events {
 		n.observe(e)
@@ -398,6 +409,7 @@ func (n *node) isApplying() bool {
 func (n *node) sync() {
 	turn := n.waits[0]
 	n.waits = n.waits[1:]
+	n.watchdog.synced()
 	if err := turn.Wait(); err != nil {
 		n.stopped(err)
 		return

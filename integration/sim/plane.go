@@ -270,6 +270,7 @@ func (p *plane) govern(c *cluster) {
 			continue
 		}
 		p.age(c, view)
+		n.watchdog.markUnfit(view)
 		if c.cfg.Regions {
 			p.observeStandbys(c, &view)
 		}

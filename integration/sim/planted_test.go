@@ -25,26 +25,26 @@ type plantedFault struct {
 }
 
 var plantedFaults = []plantedFault{
-	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 275},
+	{"NoFencing", Faults{Replica: replica.Faults{NoFencing: true}}, "", 277},
 	{"ReplyBeforeSync", Faults{Replica: replica.Faults{ReplyBeforeSync: true}}, "", 1},
 	{"AppliedIndexApart", Faults{Replica: replica.Faults{AppliedIndexApart: true}}, "", 14},
-	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 5},
+	{"TruncateByIndexAlone", Faults{Replica: replica.Faults{TruncateByIndexAlone: true}}, "", 8},
 	{"ReusedReplicaID", Faults{Replica: replica.Faults{ReusedReplicaID: true}}, "", 2},
 	{"AmnesiacVoter", Faults{Replica: replica.Faults{AmnesiacVoter: true}}, "", 24},
 	{"ReadyKeysLost", Faults{Dispatch: dispatch.Faults{ReadyKeysLost: true}}, "L1: not at its end", 24},
-	{"ClaimsSkipShards", Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ", 7},
+	{"ClaimsSkipShards", Faults{Route: route.Faults{ClaimsSkipShards: true}}, "C1: ", 8},
 	{"RollbackUnchecked", Faults{RollbackUnchecked: true}, "", 2},
 	{"StaleTokenAccepted", Faults{StaleTokenAccepted: true}, "", 4},
 	{"LowWaterAhead", Faults{LowWaterAhead: true}, "", 1},
 	{"LeasesExpireInOutage", Faults{LeasesExpireInOutage: true}, "", 3},
 	{"FollowerReadsUnasked", Faults{FollowerReadsUnasked: true}, "read of shard", 1},
 	{"InstantLost", Faults{InstantLost: true}, "S4: ", 1},
-	{"PermitsOutliveLimits", Faults{PermitsOutliveLimits: true}, "S7: ", 56},
+	{"PermitsOutliveLimits", Faults{PermitsOutliveLimits: true}, "S7: ", 59},
 	{"RowLost", Faults{RowLost: true}, "verify: ", 1},
 	{"KeyHolderMissed", Faults{KeyHolderMissed: true}, "K1: ", 2},
 	{"KeyedReceiptLost", Faults{KeyedReceiptLost: true}, "S6: ", 3},
 	{"QueueTimeoutIgnored", Faults{QueueTimeoutIgnored: true}, "T1: ", 3},
-	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 7},
+	{"TaskSkipsLeases", Faults{TaskSkipsLeases: true}, "B2: ", 14},
 	{"ReleaseSkipsReady", Faults{ReleaseSkipsReady: true}, "Q2: ", 10},
 	{"BacklogIgnored", Faults{backlogIgnored: true}, "D1: ", 4},
 }
@@ -52,7 +52,7 @@ var plantedFaults = []plantedFault{
 // plantedSplitFaults need runs with splits.
 var plantedSplitFaults = []plantedFault{
 	{"SplitSkipsDeletes", Faults{Replica: replica.Faults{SplitSkipsDeletes: true}}, "M2: ", 1},
-	{"SplitKeepsStaleCopy", Faults{Replica: replica.Faults{SplitKeepsStaleCopy: true}}, "M2: ", 30},
+	{"SplitKeepsStaleCopy", Faults{Replica: replica.Faults{SplitKeepsStaleCopy: true}}, "M2: ", 40},
 	{"SealedParentReads", Faults{Replica: replica.Faults{SealedParentReads: true}}, "read of shard", 18},
 }
 

@@ -25,8 +25,11 @@ const (
 
 // distance returns the delay between two nodes, beyond that of a local network.
 func distance(from, to *node) int64 {
-	if to == nil || from.region == to.region {
+	switch {
+	case to == nil:
 		return 0
+	case from.region == to.region:
+		return from.linkDelay + to.linkDelay
 	}
 	return regionDelay
 }

@@ -93,7 +93,7 @@ func (c *cluster) failDisk(n *node) {
 	n.after(n.c.between(millisecond, 300*millisecond), func() { n.stopped(errDisk) })
 }
 
-// pause stalls a node.
+// pause stalls a node, once or repeatedly.
 func (c *cluster) pause(n *node) {
 	if !n.live() {
 		return
@@ -102,6 +102,11 @@ func (c *cluster) pause(n *node) {
 	length := c.between(10*millisecond, second)
 	if c.rng.IntN(3) == 0 {
 		length = c.between(second, 8*second)
+	}
+	if length > 3*second && length%2 == 0 {
+		until := c.now + length
+		n.starve(30*millisecond, 630*millisecond, func() bool { return c.trouble && c.now < until })
+		return
 	}
 	n.freeze(length)
 }

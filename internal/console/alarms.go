@@ -42,6 +42,8 @@ var alarmGuides = map[string]alarmGuide{
 		"Free space or enlarge the volume. To store less, shorten the retention of queues, or purge dead letters."},
 	"disk-stalled": {"A disk stalls",
 		"Clients use the other nodes, if one is healthy. Check the kernel's log, the volume's I/O limits, and snapshots that freeze it."},
+	"node-slow": {"A node is much slower than the others",
+		"It hands its shards to the other nodes. Check its disk's latency, its CPU limit, and what else runs on its machine."},
 	"disk-forecast": {"A disk is filling up",
 		"New work will be rejected when it reaches its reserve. Enlarge the volume or add nodes. " +
 			"A shorter retention helps only with executions that finish afterwards."},

@@ -25,8 +25,8 @@ type Transfer struct {
 // store with the most toward the store with the fewest, through intermediate stores if the two share no shard, until
 // they differ by at most two.
 //
-// It never picks a store that has been live for less than a minute, or a shard whose replicas are changing. It returns
-// at most MaxTransfers transfers, and always the same ones for the same view.
+// It never picks a store that is unfit or has been live for less than a minute, or a shard whose replicas are changing. It
+// returns at most MaxTransfers transfers, and always the same ones for the same view.
 func BalanceLeaders(v View) []Transfer {
 	b := newBalancer(v)
 	b.drain()
@@ -65,9 +65,10 @@ func PackLeaders(v View) []Transfer {
 
 type balancer struct {
 	v View
-	// targets are the stores that may receive leaderships, sorted by node id. leads counts each store's leaderships.
-	targets []string
-	leads   map[string]int
+	// sources are the stores that take part in balancing, sorted by node id, and targets those of them that may receive leaderships.
+	sources, targets []string
+	// leads counts each store's leaderships.
+	leads map[string]int
 	// leader holds the leading store of each shard that may be moved. A shard is deleted once its move is planned.
 	leader    map[uint32]string
 	shards    []uint32
@@ -77,7 +78,11 @@ type balancer struct {
 func newBalancer(v View) *balancer {
 	b := &balancer{v: v, leads: map[string]int{}, leader: map[uint32]string{}}
 	for _, s := range v.Stores {
-		if s.isUp() && s.For >= settleTime && v.Regions.IsHome(s.Locality) {
+		if !s.isUp() || s.For < settleTime || !v.Regions.IsHome(s.Locality) {
+			continue
+		}
+		b.sources = append(b.sources, s.UUID)
+		if !s.Unfit {
 			b.targets = append(b.targets, s.UUID)
 		}
 	}
@@ -138,7 +143,7 @@ func (b *balancer) transfer(shard uint32, to string) {
 // level moves one leadership away from the busiest store that can give one up, and reports whether it did. An
 // underloaded store that no path reaches does not prevent the others from being balanced.
 func (b *balancer) level() bool {
-	from := slices.Clone(b.targets)
+	from := slices.Clone(b.sources)
 	slices.SortStableFunc(from, func(x, y string) int { return cmp.Compare(b.leads[y], b.leads[x]) })
 	for _, most := range from {
 		path := b.pathDown(most)

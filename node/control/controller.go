@@ -42,6 +42,8 @@ type ControllerConfig struct {
 	// Plane that is also a RecordPlane and a RegionsWatcher.
 	Locality Locality
 	CaughtUp func(context.Context, View) map[uint32][]uint64
+	// MayLead reports whether a store may receive leaderships; see StoreView.Unfit. By default every store may.
+	MayLead func(store string) bool
 }
 
 // Controller places replicas and balances leaderships by carrying out the decisions of Place and BalanceLeaders. Every
@@ -62,6 +64,9 @@ type Controller struct {
 
 // NewController returns a Controller. Call Run to start it.
 func NewController(cfg ControllerConfig) *Controller {
+	if cfg.MayLead == nil {
+		cfg.MayLead = func(string) bool { return true }
+	}
 	return &Controller{cfg: cfg, wake: make(chan struct{}, 1)}
 }
 
@@ -225,6 +230,9 @@ func (c *Controller) balance(ctx context.Context, v View, now time.Time) {
 		return
 	}
 	c.balanced, c.moved = now, false
+	for i := range v.Stores {
+		v.Stores[i].Unfit = !c.cfg.MayLead(v.Stores[i].UUID)
+	}
 	plan := BalanceLeaders
 	if c.cfg.PackLeaders {
 		plan = PackLeaders

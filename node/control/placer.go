@@ -21,6 +21,8 @@ type StoreView struct {
 	StoreRecord
 	// For is how long Live has had its current value, as far as this controller has observed.
 	For time.Duration
+	// Unfit means that the store is to receive no leaderships, for example because it is slow. It too is the controller's observation.
+	Unfit bool
 }
 
 // View is the cluster state on which a controller bases its decisions.

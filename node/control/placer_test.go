@@ -13,8 +13,8 @@ import (
 )
 
 // storesFrom parses stores written as single letters with marks: "a" is up and long live, "a-" is briefly unreachable,
-// "a--" is long unreachable, "a~" is draining, "a!" is gone, "a+" is newly live, and "a'" is on the same node as the
-// store before it.
+// "a--" is long unreachable, "a~" is draining, "a!" is gone, "a+" is newly live, "a%" is unfit, and "a'" is on the same
+// node as the store before it.
 func storesFrom(words string) (stores []StoreView) {
 	for i, word := range strings.Fields(words) {
 		s := StoreView{For: time.Hour}
@@ -28,6 +28,8 @@ func storesFrom(words string) (stores []StoreView) {
 			s.Live, s.State = false, StoreGone
 		case strings.Contains(marks, "~"):
 			s.State = StoreDraining
+		case strings.Contains(marks, "%"):
+			s.Unfit = true
 		case strings.Contains(marks, "+"):
 			s.For = time.Second
 		}
@@ -319,6 +321,9 @@ func TestBalanceLeaders(t *testing.T) {
 		{"a few at a time", "a b c", strings.Repeat("Abc ", 60), "1:a>b 2:a>c 3:a>b 4:a>c 5:a>b"},
 		{"not to one that is just up, silent or draining", "a b+ c- d~", strings.Repeat("Abc Abd ", 6), ""},
 		{"from one that drains, whatever that does to the others", "a~ b c", "Abc Abc aBc", "1:a>c 2:a>b"},
+		{"past one that is unfit", "a b% c", strings.Repeat("Abc ", 6), "1:a>c 2:a>c"},
+		{"from one that is unfit", "a% b c", "Abc Abc Abc", "1:a>b"},
+		{"a drain avoids one that is unfit", "a~ b% c", "Abc abC", "1:a>c"},
 		{"a drain goes first", "a b c~", "Abc Abc Abc abC", "4:c>b"},
 		{"by way of another", "a b c d", "Ab Ab Ab Bc", "1:a>b 4:b>c"},
 		{"not where nobody votes", "a b c d", "Abc Abc aBc aBc", ""},
@@ -337,6 +342,7 @@ func TestBalanceLeaders(t *testing.T) {
 func TestPackLeaders(t *testing.T) {
 	for _, c := range []struct{ name, stores, shards, transfers string }{
 		{"to the store with the most", "a b c", "Abc aBc aBc abC", "1:a>b 4:c>b"},
+		{"not to a store that is unfit", "a% b c", "Abc Abc aBc", ""},
 		{"already packed", "a b c", strings.Repeat("abC ", 6), ""},
 		{"a few at a time", "a b c", strings.Repeat("Abc aBc ", 8), "2:b>a 4:b>a 6:b>a 8:b>a 10:b>a"},
 		{"neither to nor from a store that has just started", "a+ b c", "Abc Abc aBc", ""},

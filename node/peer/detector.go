@@ -5,11 +5,13 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/slowness"
 )
 
 // detector is the failure detector. It suspects a peer when no heartbeat has arrived from it for heartbeatTimeout, when
 // the peer reports that it has received none from this process for as long, or when its replica loop or its disk has been
-// stalled for more than stallTimeout. It also suspects a peer once after each restart.
+// stalled for more than stallTimeout and this node is much faster. It also suspects a peer once after each restart.
 //
 // Both timeouts are temporarily doubled for a peer that flaps, so that an overloaded machine does not lose its leaderships
 // over and over. A suspicion counts as a flap only if the peer had not restarted and recovered so quickly that a longer
@@ -22,6 +24,8 @@ type detector struct {
 	// checked is the time of the last check. Missing heartbeats count only from countFrom, which is reset after a gap
 	// between checks: such a gap means that this process was suspended or starved, and says nothing about its peers.
 	checked, countFrom time.Time
+	// ownDelay is this node's Health.Delay. If it stalls too, as on shared storage, an election would only add to the outage.
+	ownDelay time.Duration
 	// repeat makes the next check report the current suspects again.
 	repeat bool
 }
@@ -87,7 +91,7 @@ func (d *detector) check(now time.Time) []event {
 	var events []event
 	for _, store := range slices.Sorted(maps.Keys(d.peers)) {
 		p := d.peers[store]
-		reason := p.suspectReason(now, d.countFrom)
+		reason := p.suspectReason(now, d.countFrom, d.ownDelay)
 		switch {
 		case !p.suspect && reason != "":
 			p.begin(reason, now)
@@ -116,7 +120,7 @@ func (d *detector) allHealthy(now time.Time) bool {
 }
 
 // suspectReason returns why the peer is suspect at now, or "" if it is not.
-func (p *peerState) suspectReason(now, countFrom time.Time) string {
+func (p *peerState) suspectReason(now, countFrom time.Time, ownDelay time.Duration) string {
 	timeout, maxStall := heartbeatTimeout, stallTimeout
 	if now.Before(p.doubledUntil) {
 		timeout, maxStall = 2*timeout, 2*maxStall
@@ -136,9 +140,9 @@ func (p *peerState) suspectReason(now, countFrom time.Time) string {
 		return fmt.Sprintf("no heartbeat for %s", gap.Round(time.Millisecond))
 	case p.echoAge >= timeout && (p.suspect || now.Sub(countFrom) > p.echoAge): // otherwise this process was the one that paused
 		return fmt.Sprintf("peer has received no heartbeat from this node for %s", p.echoAge.Round(time.Millisecond))
-	case p.loopAge > maxStall:
+	case p.loopAge > maxStall && slowness.MuchSlower(p.loopAge, ownDelay):
 		return fmt.Sprintf("peer's replica loop has been stalled for %s", p.loopAge.Round(time.Millisecond))
-	case p.syncAge > maxStall:
+	case p.syncAge > maxStall && slowness.MuchSlower(p.syncAge, ownDelay):
 		return fmt.Sprintf("peer's disk has been stalled for %s", p.syncAge.Round(time.Millisecond))
 	}
 	return ""

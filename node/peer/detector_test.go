@@ -360,11 +360,24 @@ func TestHealthyPeerCannotBecomeSuspectWithinOneHeartbeat(t *testing.T) {
 			continue
 		}
 		calms++
-		if reason := d.peers["a"].suspectReason(now.Add(heartbeatInterval), began); reason != "" {
+		if reason := d.peers["a"].suspectReason(now.Add(heartbeatInterval), began, 0); reason != "" {
 			t.Errorf("a beat after a calm at %v: %s", now.Sub(began), reason)
 		}
 	}
 	if calms < 3 {
 		t.Errorf("calm at %d checks only: a beat later the next one is to be", calms)
+	}
+}
+
+func TestAStalledPeerIsSuspectOnlyToAMuchFasterNode(t *testing.T) {
+	for ownDelay, want := range map[time.Duration]bool{0: true, 500 * time.Millisecond: true, 501 * time.Millisecond: false} {
+		for _, ages := range [][2]time.Duration{{2 * time.Second, 0}, {0, 2 * time.Second}} {
+			f := newFlapping()
+			f.d.ownDelay = ownDelay
+			f.d.onHeartbeat("a", 1, ages[0], ages[1], 0, f.now)
+			if events := f.d.check(f.now); (len(events) > 0) != want {
+				t.Errorf("with an own delay of %v and the peer's ages %v: %v", ownDelay, ages, events)
+			}
+		}
 	}
 }

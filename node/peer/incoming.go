@@ -178,7 +178,9 @@ func (t *Transport) onHeartbeat(in *incoming, b heartbeat) {
 		echoAge = b.echoAge
 	}
 	t.detector.onHeartbeat(in.store, b.boot, b.loopAge, b.syncAge, echoAge, t.cfg.Now())
+	t.detector.ownDelay = h.Delay
 	l.peerSent, l.peerReceived = b.sent, now
+	l.delay, l.demoted = b.delay, b.demoted
 	l.clocks.add(b, t.cfg.Boot, now, h)
 	if sent := t.start.Add(b.echoSent); b.echoBoot == t.cfg.Boot && b.echoSent > 0 && b.echoSent <= now && sent.After(l.lastAcked) {
 		l.lastAcked, l.ackArrived = sent, t.cfg.Now()

@@ -44,6 +44,9 @@ type link struct {
 	boot                   uint64
 	peerSent, peerReceived time.Duration
 	clocks                 roundTrips
+	// delay and demoted are from the peer's last heartbeat.
+	delay   time.Duration
+	demoted bool
 }
 
 func newLink(t *Transport, store, addr string) *link {
@@ -305,6 +308,7 @@ func (w *writer) heartbeat() {
 	now := t.elapsed()
 	b := heartbeat{
 		boot: t.cfg.Boot, loopAge: h.TurnAge, syncAge: h.SyncAge, wallMS: h.WallMS, clockMS: h.ClockMS, clockOK: h.ClockOK, sent: now,
+		delay: h.Delay, demoted: h.Demoted,
 	}
 	if w.l.peerReceived != 0 {
 		b.echoBoot, b.echoSent, b.echoAge = w.l.boot, w.l.peerSent, now-w.l.peerReceived

@@ -18,8 +18,9 @@ type PeerStatus struct {
 	SilentFor time.Duration
 	// Boot is the peer's highest known boot number, or 0 if none is known.
 	Boot uint64
-	// TurnAge and SyncAge are the values of Health in the peer's last heartbeat.
-	TurnAge, SyncAge time.Duration
+	// TurnAge, SyncAge, Delay and Demoted are the values of Health in the peer's last heartbeat.
+	TurnAge, SyncAge, Delay time.Duration
+	Demoted                 bool
 	// Suspect reports whether the peer is suspected of having failed, and Reason is why the suspicion began. Flaps counts
 	// false suspicions. Patient is true while the peer's timeouts are doubled because of them.
 	Suspect bool
@@ -42,7 +43,7 @@ func (t *Transport) Peers() []PeerStatus {
 		all = append(all, PeerStatus{
 			Store: store, Addr: l.addr, Connected: l.conn != nil, Problem: l.problem,
 			LastHeard: s.lastSeen, SilentFor: now.Sub(latest(s.since, s.lastSeen)), Boot: max(l.boot, s.boot),
-			TurnAge: s.loopAge, SyncAge: s.syncAge,
+			TurnAge: s.loopAge, SyncAge: s.syncAge, Delay: l.delay, Demoted: l.demoted,
 			Suspect: s.suspect, Reason: s.reason, Flaps: s.flaps, Patient: now.Before(s.doubledUntil),
 			Clock: l.clocks.best(), Dropped: l.box.drops(),
 		})

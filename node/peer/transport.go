@@ -24,6 +24,10 @@ type Health struct {
 	WallMS, ClockMS int64
 	// ClockOK reports whether the two clocks agree.
 	ClockOK bool
+	// Delay is how long the node has recently made its work wait for the CPU or the disk, or 0 if that is unknown. Demoted means that
+	// it has handed over its leaderships because of that, and is to receive none.
+	Delay   time.Duration
+	Demoted bool
 }
 
 // KindAnnouncement is the message kind that is reserved for Config.Announce.

@@ -135,22 +135,29 @@ type heartbeat struct {
 	// is how long ago it arrived. All are 0 if none has.
 	echoBoot          uint64
 	echoSent, echoAge time.Duration
+	// delay and demoted are those of Health. Version 0.4 sends neither.
+	delay   time.Duration
+	demoted bool
 }
 
 const (
+	// heartbeatFields and heartbeatSize leave out delay, which follows only if it is known.
 	heartbeatFields = 10
 	heartbeatSize   = sumSize + 8*heartbeatFields
 	flagClockOK     = 1
+	flagDemoted     = 2
 )
 
 func appendHeartbeat(b []byte, v heartbeat) []byte {
 	start := len(b)
-	b = append(b, recordHeartbeat)
-	b = binary.BigEndian.AppendUint32(b, heartbeatSize)
+	b = append(b, recordHeartbeat, 0, 0, 0, 0)
 	b = append(b, 0, 0, 0, 0)
 	var flags uint64
 	if v.clockOK {
 		flags |= flagClockOK
+	}
+	if v.demoted {
+		flags |= flagDemoted
 	}
 	for _, field := range [heartbeatFields]uint64{
 		v.boot, flags, uint64(v.loopAge), uint64(v.syncAge), uint64(v.wallMS), uint64(v.clockMS), uint64(v.sent),
@@ -158,6 +165,10 @@ func appendHeartbeat(b []byte, v heartbeat) []byte {
 	} {
 		b = binary.BigEndian.AppendUint64(b, field)
 	}
+	if v.delay != 0 {
+		b = binary.BigEndian.AppendUint64(b, uint64(v.delay))
+	}
+	binary.BigEndian.PutUint32(b[start+1:], uint32(len(b)-start-recordHeader))
 	putChecksum(b[start+recordHeader:])
 	return b
 }
@@ -169,14 +180,15 @@ func decodeHeartbeat(payload []byte) (heartbeat, error) {
 	if !validChecksum(payload) {
 		return heartbeat{}, fmt.Errorf("decode beat: %w", errChecksum)
 	}
-	var f [heartbeatFields]uint64
-	for i := range f {
+	var f [heartbeatFields + 1]uint64
+	for i := range min(len(f), (len(payload)-sumSize)/8) {
 		f[i] = binary.BigEndian.Uint64(payload[sumSize+8*i:])
 	}
 	return heartbeat{
 		boot: f[0], clockOK: f[1]&flagClockOK != 0, loopAge: time.Duration(f[2]), syncAge: time.Duration(f[3]),
 		wallMS: int64(f[4]), clockMS: int64(f[5]), sent: time.Duration(f[6]),
 		echoBoot: f[7], echoSent: time.Duration(f[8]), echoAge: time.Duration(f[9]),
+		delay: time.Duration(f[10]), demoted: f[1]&flagDemoted != 0,
 	}, nil
 }
 

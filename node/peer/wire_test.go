@@ -60,6 +60,20 @@ func TestHelloRoundTrip(t *testing.T) {
 	}
 }
 
+func TestAHeartbeatCarriesTheDelayAfterTheFieldsThatAllVersionsRead(t *testing.T) {
+	slow := someBeat
+	slow.delay, slow.demoted = 600*time.Millisecond, true
+	for _, sent := range []heartbeat{someBeat, slow} {
+		_, payload, err := readRecord(bufio.NewReader(bytes.NewReader(appendHeartbeat(nil, sent))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := decodeHeartbeat(payload); got != sent {
+			t.Errorf("got %+v, %v; want %+v", got, err, sent)
+		}
+	}
+}
+
 // A later version appends to what there is, and this one reads what it knows.
 func TestHelloOfLaterVersion(t *testing.T) {
 	b := appendHello(nil, hello{store: "a", to: "b", boot: 5})

@@ -85,7 +85,7 @@ func (c *Core) commit(w *write) (wait func() error, err error) {
 		}
 		c.out.counters.Syncs++
 		c.unsynced = append(c.unsynced, unsynced{
-			seq: c.seq, responses: w.responses, tombstones: w.tombstones, installs: w.installs,
+			seq: c.seq, tick: c.leaders.ticks, responses: w.responses, tombstones: w.tombstones, installs: w.installs,
 		})
 	}
 	return wait, nil

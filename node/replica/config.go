@@ -50,6 +50,11 @@ const (
 	leaseRetryTicks = 10
 	// campaignTicks is how long a group's only voter waits after giving up leadership before it campaigns again.
 	campaignTicks = 3
+	// yieldRetryTicks is the time between two attempts to yield a leadership. It exceeds the timeout of a transfer, so that commands
+	// are served in between.
+	yieldRetryTicks = 2 * electionTicks
+	// overdueSyncTicks is how long a sync may be pending before the store's election timers pause.
+	overdueSyncTicks = electionTicks / 2
 	// quietTicks is how long after its last write a store counts as idle.
 	quietTicks = 10
 	// readTicks is how long a follower waits for a read index.

@@ -65,7 +65,9 @@ func (c *Core) wire() {
 }
 
 type unsynced struct {
-	seq       uint64
+	seq uint64
+	// tick is the Core's tick count when the turn ran.
+	tick      int
 	responses []responses
 	// The sync makes tombstones durable and allows installs to begin.
 	tombstones []*removal
@@ -129,6 +131,12 @@ func (c *Core) Step(from string, m PeerMessage) {
 			r.lead.noteRead(m.Message.GetFrom())
 			c.reader.report(r)
 		}
+	case raftpb.MsgApp:
+		if len(m.Message.GetEntries()) == 0 && c.isSyncOverdue() {
+			// The leader repeats these until it has a response, which takes a sync each. They would use up the turns in flight, and the
+			// leader would step down for lack of responses to its heartbeats.
+			return
+		}
 	case raftpb.MsgTimeoutNow:
 		r.takeOver = takeOver{request: m.Message, at: c.leaders.ticks}
 	}
@@ -163,13 +171,19 @@ func (c *Core) Tick() {
 	c.leaders.ticks++
 	for _, r := range c.replicas.all {
 		if r.needsTick() {
-			r.tick()
+			r.tick(c.isSyncOverdue())
 			c.members.tick(r)
 			c.retention.tickCatchUps(r)
 			c.replicas.markDirty(r)
 		}
 	}
 	c.snapshots.prioritize()
+}
+
+// isSyncOverdue reports whether the store's disk is stalled, which pauses raft's timers. Such a store cannot win an election, and
+// if the other disks stall too, its timeouts would only depose leaders that are as good as any.
+func (c *Core) isSyncOverdue() bool {
+	return len(c.unsynced) > 0 && c.leaders.ticks-c.unsynced[0].tick > overdueSyncTicks
 }
 
 // NeedsTick reports whether any replica needs Tick to be called. It is false if every group has a single voter with an

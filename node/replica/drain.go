@@ -15,14 +15,42 @@ func (c *Core) DrainLeaders(done func(error)) {
 	c.replicas.markAllDirty()
 }
 
-// advanceDrain starts a leadership transfer while draining, or retries one that did not succeed.
+// Yield transfers each of this store's leaderships, including any that it gains later, to the most caught-up voter on one of the
+// stores in successors. A leadership stays unless the stores in quorum hold a majority of its group's votes. A call without successors
+// ends this.
+//
+// It is meant for a store that runs but is unfit to lead. Its followers cannot depose it, because each of its heartbeats makes them
+// refuse to vote. A transfer needs no write on this store, and so works while its disk is stalled.
+func (c *Core) Yield(successors, quorum []string) {
+	c.members.successors, c.members.quorum = successors, quorum
+	c.replicas.markAllDirty()
+}
+
+// advanceDrain starts a leadership transfer while draining or yielding, or retries one that did not succeed.
 func (rc *reconfigurer) advanceDrain(r *replica) {
-	if !rc.draining || r.transferTicks > 0 || !r.lead.established || len(r.conf.GetVoters()) < 2 {
-		return
+	to := raft.None
+	switch {
+	case r.transferTicks > 0:
+	case rc.draining && r.lead.established:
+		to = rc.successor(r, func(uint64) bool { return true })
+	case len(rc.successors) > 0 && r.lead.ticks >= r.lead.nextYield && r.hasMajorityOn(rc.quorum):
+		to = rc.successor(r, func(id uint64) bool { return slices.Contains(rc.successors, r.stores[id]) })
 	}
-	if to := rc.successor(r, func(uint64) bool { return true }); to != raft.None {
+	if to != raft.None {
+		r.lead.nextYield = r.lead.ticks + yieldRetryTicks
 		rc.transfer(r, to)
 	}
+}
+
+// hasMajorityOn reports whether most of the group's voters are on the given stores.
+func (r *replica) hasMajorityOn(stores []string) bool {
+	votes := 0
+	for _, id := range r.conf.GetVoters() {
+		if slices.Contains(stores, r.stores[id]) {
+			votes++
+		}
+	}
+	return 2*votes > len(r.conf.GetVoters())
 }
 
 // finishDrain notifies the callers of DrainLeaders once no transferable leadership is left.

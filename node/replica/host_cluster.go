@@ -44,6 +44,11 @@ func (h *Host) Suspect(store string, suspect bool) {
 	h.mail.call(func(c *Core) { c.Suspect(store, suspect) })
 }
 
+// Yield starts or ends the transfer of this store's leaderships; see Core.Yield. The caller must not modify the slices afterwards.
+func (h *Host) Yield(successors, quorum []string) {
+	h.mail.call(func(c *Core) { c.Yield(successors, quorum) })
+}
+
 // TransferAll transfers every leadership that another voter can take, and returns when that is done or ctx ends. It is
 // meant for a store that is about to stop: leaderships gained later are transferred too.
 func (h *Host) TransferAll(ctx context.Context) error {

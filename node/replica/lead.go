@@ -29,6 +29,8 @@ type leadership struct {
 	lease leaseState
 	// ticks counts the ticks since the leadership began. requestedAt is its value at the last lease request.
 	ticks, requestedAt int
+	// nextYield is the value of ticks from which Core.Yield may start another transfer.
+	nextYield int
 	// lastSeen holds, for each replica, the last tick at which raft considered it active. Raft itself resets that flag
 	// after every election timeout.
 	lastSeen map[uint64]int

@@ -108,6 +108,8 @@ type reconfigurer struct {
 	// draining is true once leaderships are being handed over. The callbacks in drained run when none is left.
 	draining bool
 	drained  []func(error)
+	// successors and quorum are the arguments of the last Yield.
+	successors, quorum []string
 }
 
 // Want sets the desired membership of the shard's group. Call it at startup, after Add, and on every change; extra

@@ -167,10 +167,12 @@ func (r *replica) needsTick() bool {
 	return r.lead == nil || !r.lead.established || r.lead.lease != leaseHeld || r.transferTicks > 0
 }
 
-func (r *replica) tick() {
-	if r.skipTicks > 0 {
+func (r *replica) tick(isRaftPaused bool) {
+	switch {
+	case isRaftPaused:
+	case r.skipTicks > 0:
 		r.skipTicks--
-	} else {
+	default:
 		r.node.Tick()
 	}
 	if r.transferTicks > 0 {

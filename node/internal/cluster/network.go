@@ -23,12 +23,8 @@ import (
 	"github.com/carillon-scheduler/carillon/node/route"
 )
 
-const (
-	// callGrace is how long calls from other nodes may take to finish when this node stops.
-	callGrace = time.Second
-	// aliveEvery is how often the replica loop is checked for progress.
-	aliveEvery = 200 * time.Millisecond
-)
+// callGrace is how long calls from other nodes may take to finish when this node stops.
+const callGrace = time.Second
 
 // NetworkConfig is what OpenNetwork needs. All fields are required unless they say otherwise.
 type NetworkConfig struct {
@@ -71,9 +67,10 @@ type DiskGuard interface {
 
 // Services are the parts that handle the traffic of peers once the node is serving.
 type Services struct {
-	Router *route.Router
-	Poller *route.Poller
-	Gossip *Gossip
+	Router   *route.Router
+	Poller   *route.Poller
+	Gossip   *Gossip
+	Watchdog *Watchdog
 }
 
 // Network is this node's end of the connections between nodes: raft messages, heartbeats, snapshots, calls and etcd's protocol,
@@ -96,15 +93,12 @@ type Network struct {
 	// etcd is nil until this node's member of the control plane has started, and services until Serve.
 	etcd     atomic.Pointer[http.Handler]
 	services atomic.Pointer[Services]
-	started  time.Time
-	// checkBegan is when the pending check of the replica loop began, as a duration since started, or 0 if none is pending.
-	checkBegan atomic.Int64
 }
 
 // OpenNetwork prepares the network and connects cfg.Peers to it. It writes nothing to the data directory and starts no goroutine.
 // The caller must call Close.
 func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
-	nw := &Network{cfg: cfg, started: time.Now()}
+	nw := &Network{cfg: cfg}
 	if err := nw.makeCredentials(); err != nil {
 		return nil, err
 	}
@@ -205,7 +199,7 @@ func (nw *Network) Start(work, links *loop.Group) {
 func (nw *Network) Serve(work *loop.Group, services Services) {
 	nw.services.Store(&services)
 	nw.Transport.SuspectAgain() // repeats the suspicions that arose before anything listened
-	work.Start("replica loop watchdog", nw.watchLoop)
+	work.Start("replica loop watchdog", services.Watchdog.Run)
 	work.Start("snapshots", nw.Snapshots.Run)
 }
 
@@ -285,26 +279,11 @@ func (nw *Network) suspect(store string, is bool) {
 // health returns the content of this node's heartbeats. A starting node has not checked its clock, so peers must not compare
 // theirs with it.
 func (nw *Network) health() peer.Health {
-	h := peer.Health{WallMS: time.Now().UnixMilli(), ClockMS: time.Now().UnixMilli()}
-	if !nw.serving() {
-		return h
+	s := nw.services.Load()
+	if s == nil {
+		return peer.Health{WallMS: time.Now().UnixMilli(), ClockMS: time.Now().UnixMilli()}
 	}
-	local := nw.cfg.Local
-	h.ClockMS, h.ClockOK, h.SyncAge = local.Clock.Now(), local.Clock.MayFire(), local.Host.SyncAge()
-	if began := nw.checkBegan.Load(); began != 0 {
-		h.TurnAge = time.Since(nw.started) - time.Duration(began)
-	}
+	h, clock := s.Watchdog.health(), nw.cfg.Local.Clock
+	h.WallMS, h.ClockMS, h.ClockOK = time.Now().UnixMilli(), clock.Now(), clock.MayFire()
 	return h
-}
-
-// watchLoop repeatedly waits for an iteration of the replica loop. Heartbeats report how long the current wait has lasted.
-func (nw *Network) watchLoop(ctx context.Context) error {
-	for running := true; running; running = loop.NextTick(ctx, aliveEvery) {
-		nw.checkBegan.Store(int64(time.Since(nw.started)))
-		if err := nw.cfg.Local.Host.Alive(ctx); err != nil && ctx.Err() == nil {
-			return err
-		}
-		nw.checkBegan.Store(0)
-	}
-	return nil
 }

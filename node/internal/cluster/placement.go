@@ -362,18 +362,6 @@ func (p *Placement) knownLocked(shard uint32) []control.Replica {
 	return slices.Concat(p.actual[shard].Voters, p.actual[shard].Learners, want.Replicas, want.Standbys)
 }
 
-// Voters returns the voters in a replica's configuration whose stores are known. A voter may be listed twice.
-func (p *Placement) Voters(s replica.Status) (voters []control.Replica) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, r := range p.knownLocked(p.recordedLocked(s.Shard)) {
-		if r.Store != "" && slices.Contains(s.Conf.Voters, r.RID) {
-			voters = append(voters, r)
-		}
-	}
-	return voters
-}
-
 // ReplicaStores is Stores for a group that has a replica on this node.
 func (p *Placement) ReplicaStores(s replica.Status) map[uint64]string {
 	stores := p.Stores(s.Shard)

@@ -77,7 +77,7 @@ func TestBalancingGivesNoLeadershipToAStalledDisk(t *testing.T) {
 		a.SetOwn(true)
 		synctest.Wait()
 		for _, controller := range []*pairedNode{a, b} {
-			transfers := &Transfers{Peers: controller.gossip.peers, StalledDisks: controller.StalledDisks}
+			transfers := &Transfers{Watchdog: &Watchdog{Peers: controller.gossip.peers, StalledDisks: controller.StalledDisks}}
 			err := transfers.MoveForBalance(t.Context(), control.Transfer{Shard: 1, From: "b", To: "a"})
 			if err == nil || !strings.Contains(err.Error(), "stalls") {
 				t.Errorf("controller %s: got %v", controller.status.Store, err)

@@ -9,26 +9,20 @@ import (
 
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
-// Transfers moves the leadership of shards between nodes: for operators, for the controller's balancing, and when this node's
-// clock is not trusted. It has no state of its own and is safe for concurrent use.
+// Transfers moves the leadership of shards between nodes, for operators and for the controller's balancing. It has no state of its
+// own and is safe for concurrent use.
 type Transfers struct {
 	Local     *hosted.Shards
-	Peers     *Peers
 	Placement *Placement
 	Router    *route.Router
 	Logger    *slog.Logger
-	// StalledDisks receive no leaderships from balancing.
-	StalledDisks *StalledDisks
+	Watchdog  *Watchdog
 }
-
-// yieldEvery is how often a node whose clock is not trusted checks whether it still leads a shard.
-const yieldEvery = 500 * time.Millisecond
 
 const (
 	// handoverCheck is how often the progress of a transfer is checked. The transfer is requested again after every
@@ -123,16 +117,10 @@ func (tr *Transfers) Move(ctx context.Context, from string, handovers []*cluster
 // moveTimeout limits the duration of one transfer in MoveForBalance.
 const moveTimeout = 2 * time.Second
 
-// MoveForBalance transfers a leadership to balance the load. It refuses a target that could not fire jobs, because it is
-// suspected to be down, does not trust its clock or has a disk that stalls.
+// MoveForBalance transfers a leadership to balance the load. It refuses a target that has become unfit since the plan was made.
 func (tr *Transfers) MoveForBalance(ctx context.Context, t control.Transfer) error {
-	if tr.StalledDisks.Has(t.To) {
-		return fmt.Errorf("hand over shard %d: the disk of store %s stalls", t.Shard, t.To)
-	}
-	for _, p := range tr.Peers.Status() {
-		if p.Store == t.To && (p.Suspect || p.Clock.Known && !p.Clock.OK) {
-			return fmt.Errorf("hand over shard %d: store %s is suspected to be down or does not trust its clock", t.Shard, t.To)
-		}
+	if err := tr.Watchdog.CheckMayLead(t.To); err != nil {
+		return fmt.Errorf("hand over shard %d: %w", t.Shard, err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
@@ -141,32 +129,5 @@ func (tr *Transfers) MoveForBalance(ctx context.Context, t control.Transfer) err
 		return fmt.Errorf("hand over shard %d to store %s: %s", t.Shard, t.To, reason)
 	}
 	tr.Logger.Info("leadership handed over for balance", "shard", t.Shard, "from", t.From, "to", t.To)
-	return nil
-}
-
-// YieldWhileClockIsUntrusted transfers this node's leaderships to healthy peers whenever the clock guard has suspended firing,
-// because those peers can fire on time. It runs until ctx ends.
-func (tr *Transfers) YieldWhileClockIsUntrusted(ctx context.Context) error {
-	for loop.NextTick(ctx, yieldEvery) {
-		if tr.Local.Clock.MayFire() {
-			continue
-		}
-		healthy := map[string]bool{}
-		for _, p := range tr.Peers.Status() {
-			healthy[p.Store] = !p.Suspect && p.SilentFor < peerClockMaxAge && p.Clock.OK
-		}
-		for _, s := range tr.Local.Host.Status() {
-			if !s.Leader {
-				continue
-			}
-			for _, r := range tr.Placement.Voters(s) {
-				if healthy[r.Store] {
-					tr.Logger.Info("transferring leadership because this node's clock is not trusted", "shard", s.Shard, "to", r.Store)
-					tr.Local.Host.TransferLeader(s.Shard, r.RID)
-					break
-				}
-			}
-		}
-	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -139,6 +140,31 @@ func (m *Member) LocalMembers() []control.Member {
 		return etcd.LocalMembers()
 	}
 	return nil
+}
+
+// YieldLeadership moves etcd's leadership to a voter on one of the given stores, if this node has it.
+func (m *Member) YieldLeadership(ctx context.Context, to []string) {
+	etcd := m.etcd.Load()
+	if etcd == nil {
+		return
+	}
+	members := etcd.LocalMembers()
+	if !slices.ContainsFunc(members, func(one control.Member) bool { return one.Leader && one.ID == etcd.MemberID() }) {
+		return
+	}
+	for _, store := range to {
+		name := control.MemberName(m.peers.Name(store), store)
+		i := slices.IndexFunc(members, func(one control.Member) bool { return one.Name == name && !one.Learner })
+		if i < 0 {
+			continue
+		}
+		if err := etcd.HandOver(ctx, members[i].ID); err != nil {
+			m.logger.Debug("the control plane's leader has not moved to a faster node", "error", err)
+		} else {
+			m.logger.Info("the control plane's leader has moved to a faster node", "to", store)
+		}
+		return
+	}
 }
 
 // Close stops the etcd member and disconnects from the others. It may be called again.

@@ -14,11 +14,12 @@ import (
 
 // ClusterCollector reads the metrics that only a node with peers has.
 type ClusterCollector struct {
-	Local   *hosted.Shards
-	Peers   *cluster.Peers
-	Network *cluster.Network
-	Gateway *gateway.Gateway
-	Status  *admin.Status
+	Local    *hosted.Shards
+	Peers    *cluster.Peers
+	Network  *cluster.Network
+	Gateway  *gateway.Gateway
+	Status   *admin.Status
+	Watchdog *cluster.Watchdog
 }
 
 // progressTimeout is how long a scrape waits for the replica loop.
@@ -46,6 +47,8 @@ func (c *ClusterCollector) Collect(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_peers_silent", "Other nodes that have sent no heartbeat for ten seconds.", float64(silent))
 	gauge(out, "carillon_peers_relayed", "Other nodes that this one reaches only through a third.", float64(len(c.Peers.Relayed())))
 	gauge(out, "carillon_peers_breaker_open", "Other nodes whose circuit breaker is open, so that calls to them fail immediately.", float64(open))
+	gauge(out, "carillon_node_delay_seconds", "Median time that work waited for this node's CPU or disk in the last three seconds.",
+		c.Watchdog.Delay().Seconds())
 	collectEvents(out, c.Local.Host.Counters().Events)
 	c.collectTraffic(out)
 	c.collectLag(out)

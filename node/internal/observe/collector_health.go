@@ -16,7 +16,7 @@ var alarmNames = []string{
 	"archive-pruning", "disk-stalled", "foreign-peer", "isolated", "link-cut", "node-silent", "not-found", "quarantine", "restore-incomplete",
 	"slot-map", "store-lag", "tls-certificate", "two-voters", "verify",
 	"verify-incomplete", "verify-overdue", "zone-majority", "oidc-issuer", "token-expiry", "split-failed", "split-blocked",
-	"archive-behind", "standby-behind", "sequence-stalled",
+	"archive-behind", "standby-behind", "node-slow", "sequence-stalled",
 }
 
 var descAlarm = prometheus.NewDesc("carillon_alarm_raised", "1 while the named alarm is raised on this node.", []string{"alarm"}, nil)

@@ -38,6 +38,28 @@ func ReadJournal(r Reader, e *storagev1.Execution) (entries []*storagev1.Journal
 	return entries
 }
 
+// ScanJournal calls fn for the entries of e's journal, in no particular order. An entry shares memory with its row, so it is valid only
+// during the call.
+func ScanJournal(r Reader, e *storagev1.Execution, fn func(*storagev1.JournalEntry)) {
+	if !e.HasJournal {
+		return
+	}
+	index := keys.Journal(e)
+	r.Scan(keys.JournalEntry(index, ""), keys.PrefixEnd(index), func(key, value []byte) bool {
+		entry := &storagev1.JournalEntry{}
+		rows.MustDecode(key, value, entry.UnmarshalVTUnsafe)
+		fn(entry)
+		return true
+	})
+}
+
+// ScanParents calls fn for each execution of a job that has unfinished children, until fn returns false. An empty jobID means all of the
+// tenant's jobs. queues are those of the execution's unfinished descendants and their steps. find looks the execution up, and returns nil
+// if it is gone.
+func ScanParents(r Reader, tenant, jobID string, fn func(queues []string, find func() *storagev1.Execution) bool) {
+	query.ScanParents(r, tenant, jobID, fn)
+}
+
 // JournalLength returns how many entries e's journal should have, or -1 if its index is lost.
 func JournalLength(r Reader, e *storagev1.Execution) int {
 	if !e.HasJournal {

@@ -361,3 +361,10 @@ func ScanFailures(r Reader, q FailureQuery) FailureScan { return query.ScanFailu
 
 // EventTime returns the time of the record at offset, or 0 if there is none.
 func EventTime(r Reader, offset uint64) int64 { return query.EventTime(r, offset) }
+
+// RestrictLists returns a reader with which ListJobs, ListExecutions, ListUpcoming and a history in key order skip the rows of the queues
+// that mayRead rejects, so that these affect neither a page nor its cursor. A page skips at most five times its budget of rows, and may
+// contain such rows after that.
+func RestrictLists(r Reader, mayRead func(queue string) bool) Reader {
+	return query.Restrict(r, mayRead)
+}

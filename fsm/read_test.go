@@ -233,3 +233,18 @@ func TestEffects(t *testing.T) {
 		t.Errorf("start of a task: %+v", fx)
 	}
 }
+
+func TestARestrictedListSkipsHiddenJobsWithinItsBudget(t *testing.T) {
+	r := recordLog(5, 300)
+	filter, hideAll := JobFilter{Tenant: "t"}, RestrictLists(r.s, func(string) bool { return false })
+	stored := len(slices.DeleteFunc(JobRowsFrom(r.s, JobRef{Tenant: "t"}, 1<<20), func(j JobRow) bool { return j.Tenant != "t" }))
+	enough := (stored + 4) / 5
+	jobs, next := ListJobs(hideAll, filter, nil, 1, enough)
+	if len(jobs) > 0 || next != nil {
+		t.Errorf("%d hidden jobs gave %v and the cursor %q", stored, jobIDs(jobs), next)
+	}
+	_, next = ListJobs(hideAll, filter, nil, 1, 1)
+	if next == nil {
+		t.Errorf("a page with a budget of one row has read all %d jobs", stored)
+	}
+}

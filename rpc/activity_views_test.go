@@ -134,6 +134,7 @@ func TestUpcomingRunsStayWithinTheCallersQueues(t *testing.T) {
 	g := newGuardedScene(t)
 	g.create(&carillonv1.JobSpec{Id: "secret", Tenant: "acme", Queue: "billing", Schedule: in(time.Minute)})
 	g.create(&carillonv1.JobSpec{Id: "letter", Tenant: "acme", Queue: "mail", Schedule: in(time.Hour)})
+	g.create(&carillonv1.JobSpec{Id: "parcel", Tenant: "acme", Queue: "mail", Schedule: in(2 * time.Hour)})
 	const call = "GET /v1/upcoming?tenant=acme&pageSize=1"
 	var first struct {
 		Runs          []any
@@ -142,10 +143,10 @@ func TestUpcomingRunsStayWithinTheCallersQueues(t *testing.T) {
 	if err := json.Unmarshal([]byte(g.as("producer", call, "", http.StatusOK)), &first); err != nil {
 		t.Fatal(err)
 	}
-	if len(first.Runs) != 0 || !strings.HasPrefix(first.NextPageToken, guard.SealedPrefix) {
+	if !strings.Contains(fmt.Sprint(first.Runs), "letter") || !strings.HasPrefix(first.NextPageToken, guard.SealedPrefix) {
 		t.Errorf("the first page is %+v", first)
 	}
-	if body := g.as("producer", call+"&pageToken="+first.NextPageToken, "", http.StatusOK); !strings.Contains(body, "letter") {
+	if body := g.as("producer", call+"&pageToken="+first.NextPageToken, "", http.StatusOK); !strings.Contains(body, "parcel") {
 		t.Errorf("the second page is %s", body)
 	}
 }

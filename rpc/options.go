@@ -72,8 +72,8 @@ type Options struct {
 	AwaitedNodes func(context.Context) string
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. The default is a stale read.
 	HasKeyLimits func(queue string) bool
-	// StorageFull returns why a tenant's attempt logs cannot be stored in a shard now, or "" if they can. It must not block.
-	// By default they always can.
+	// StorageFull returns why a tenant cannot add logs, signals or other data to its jobs in a shard now, or "" if it can. For a lack of
+	// disk space, that is a DiskReserveReason. It must not block. By default it always can.
 	StorageFull func(shard uint32, tenant string) string
 	// CountLogLines, if not nil, is notified of the log lines in each report: outcome is "accepted", or why they were dropped.
 	CountLogLines func(outcome string, lines int)

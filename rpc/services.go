@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/roster"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
+	"github.com/carillon-scheduler/carillon/rpc/internal/quota"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/audit"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/backlog"
@@ -62,7 +63,8 @@ type services struct {
 // newServices gives each service the parts of b and opts that it uses. The defaults of opts have been filled in.
 func newServices(b Backend, opts Options) *services {
 	level := &propose.LevelGate{Shards: b, Forming: opts.Forming}
-	shards := propose.Client{Sharding: b, Viewer: b, Proposer: b}
+	gate := quota.NewGate(b, opts.StorageFull)
+	shards := propose.Client{Sharding: b, Viewer: b, Proposer: gate}
 	eval := &timetable.Evaluator{Calendar: opts.Calendar, Slots: timetable.NewEvalSlots(), MaxFires: uint64(opts.MaxFiresPerDay)}
 	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(b, opts.ClusterID), opts.Logger
 	eventLog.Follow(opts.Growth)
@@ -76,14 +78,15 @@ func newServices(b Backend, opts Options) *services {
 	}
 	logs := workers.LogIntake{Level: level, StorageFull: opts.StorageFull, Count: opts.CountLogLines}
 	jobService := &jobs.Service{
-		Shards: shards, Level: level, Admitter: b, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
+		Shards: shards, Level: level, Admitter: gate, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
 		KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
 	}
 	return &services{
 		level: level,
 		jobs:  jobService,
 		executions: &executions.Service{
-			Shards: shards, Level: level, Tasks: b, Clock: b, MaxPayload: opts.MaxPayloadBytes, Events: eventLog, Stopping: opts.Stopping, Log: log,
+			Shards: shards, Level: level, Tasks: gate, Clock: b, MaxPayload: opts.MaxPayloadBytes, Events: eventLog,
+			Stopping: opts.Stopping, Log: log,
 		},
 		activity: &activity.Service{
 			Shards: b, Clock: b, Events: eventLog, Stopping: opts.Stopping, Workers: opts.ClusterWorkers, Throughput: opts.Throughput,
@@ -97,7 +100,7 @@ func newServices(b Backend, opts Options) *services {
 		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Workers: opts.ClusterWorkers, Level: level},
 		tenants: &tenants.Service{Store: b, Usage: b, Clock: b},
 		pauses:  &pauses.Service{Store: b, Clock: b},
-		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: b, Clock: b, Log: log},
+		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: gate, Clock: b, Log: log},
 		cluster: &cluster.Service{
 			Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit, LastAutoSplit: lastAuto, Regions: opts.Regions,
 		},

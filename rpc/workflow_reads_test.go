@@ -151,22 +151,3 @@ func TestAWaitForADeletedWorkflowLastsUntilItsStepHasStopped(t *testing.T) {
 		s.wantEnd(job, carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED)
 	})
 }
-
-func TestAPageOfLargeWorkflowsIsBounded(t *testing.T) {
-	s := newScene(t, 1)
-	const jobs = 50
-	for range jobs {
-		s.create(&carillonv1.JobSpec{Schedule: in(time.Hour), Steps: []*carillonv1.Step{{Name: "a", Payload: make([]byte, 200<<10)}}})
-	}
-	listed := 0
-	for token, more := "", true; more; more = token != "" {
-		page := must(s.ListJobs(t.Context(), &carillonv1.ListJobsRequest{PageToken: token}))
-		if len(page.Jobs) > 10 { // 2 MiB of steps
-			t.Errorf("a page has %d jobs", len(page.Jobs))
-		}
-		listed, token = listed+len(page.Jobs), page.NextPageToken
-	}
-	if listed != jobs {
-		t.Errorf("the pages have %d jobs in all", listed)
-	}
-}

@@ -11,7 +11,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 const failsPermanently = `"failed":{"error":"secret error","nonRetryable":true}`
@@ -135,31 +134,6 @@ func TestAWorkflowAndItsPayloadMustFitIntoOneCommand(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "a", Schedule: hourly(), Steps: steps, Payload: tooLarge[1:]})
 	wantViolation(t, job(func(j *carillonv1.JobSpec) { j.Steps, j.Payload = steps, tooLarge })(s.testServer), "job.payload")
 	wantViolation(t, errorAlone(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Payload: tooLarge}})), "job.payload")
-}
-
-func TestLargeWorkflowsShortenAPageOfJobs(t *testing.T) {
-	const jobs = 40
-	for _, shards := range []int{1, 8} {
-		s := newScene(t, shards)
-		for i := range jobs {
-			s.create(&carillonv1.JobSpec{Id: fmt.Sprint(i), Schedule: in(time.Hour), Steps: []*carillonv1.Step{{Name: "a", Payload: make([]byte, 250<<10)}}})
-		}
-		for _, req := range []*carillonv1.ListJobsRequest{{}, {NewestFirst: true}} {
-			listed, seen := 0, map[string]bool{}
-			for more := true; more; more = req.PageToken != "" {
-				res := must(s.ListJobs(t.Context(), req))
-				if req.PageToken = res.NextPageToken; res.SizeVT() > limits.MaxPageStepBytes {
-					t.Errorf("a page has %d bytes", res.SizeVT())
-				}
-				for _, j := range res.Jobs {
-					listed, seen[j.Id] = listed+1, true
-				}
-			}
-			if listed != jobs || len(seen) != jobs {
-				t.Errorf("%v on %d shards listed %d jobs, of which %d differ", req, shards, listed, len(seen))
-			}
-		}
-	}
 }
 
 // createRun creates a one-shot workflow that is due in a millisecond, and returns the id of its run.

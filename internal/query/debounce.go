@@ -25,6 +25,8 @@ type Debounce struct {
 type Debounced struct {
 	// Workflows has the names and queues of the steps of each workflow.
 	Workflows [][]*storagev1.Step
+	// ChildQueues has the queues of the descendants that would be cancelled.
+	ChildQueues []string
 	// Err is set if the key's shard could not be read.
 	Err error
 }
@@ -37,7 +39,7 @@ func FindDebounced(ctx context.Context, s shard.Source, creates []Debounce) []De
 	}
 	failed, err := ofJobs(ctx, s, jobs, func(r fsm.Reader, indexes []int) {
 		for _, i := range indexes {
-			found[i].Workflows, isRead[i] = creates[i].workflows(r), true
+			found[i], isRead[i] = creates[i].affected(r), true
 		}
 	})
 	for i := range found {
@@ -48,9 +50,9 @@ func FindDebounced(ctx context.Context, s shard.Source, creates []Debounce) []De
 	return found
 }
 
-// workflows follows the state machine's rule: a create replaces the key's newest job unless that has started, and one that
+// affected follows the state machine's rule: a create replaces the key's newest job unless that has started, and one that
 // supersedes also cancels the newest job that has started.
-func (d Debounce) workflows(r fsm.Reader) (found [][]*storagev1.Step) {
+func (d Debounce) affected(r fsm.Reader) (found Debounced) {
 	from, jobs := fsm.JobRef{Tenant: d.Tenant, JobID: d.IDPrefix}, 0
 	for range maxKeyRows {
 		page := fsm.JobRowsFrom(r, from, 1)
@@ -72,7 +74,10 @@ func (d Debounce) workflows(r fsm.Reader) (found [][]*storagev1.Step) {
 		}
 		hasStarted := e.GetFirstStartedMs() != 0 && !fsm.IsUnstarted(r, e)
 		if steps := e.GetTemplate().GetSteps(); len(steps) > 0 && (d.Supersedes || !hasStarted) {
-			found = append(found, StepQueues(steps))
+			found.Workflows = append(found.Workflows, StepQueues(steps))
+		}
+		if hasStarted && d.Supersedes {
+			found.ChildQueues = descendantQueues(r, fsm.JobRef{Tenant: d.Tenant, JobID: j.JobID})
 		}
 		if jobs++; jobs == 2 || hasStarted || !d.Supersedes {
 			break

@@ -97,7 +97,7 @@ func ListFailures(
 	return listRecent(ctx, s, list, q, where.BeforeMs, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*carillonv1.Failure) {
 		fsm.FindAll(r, executionIDs(events), func(i int, e *storagev1.Execution, _ []byte) {
 			f := failureOf(events[i], e)
-			if f == nil || where.Queue != "" && f.Queue != where.Queue {
+			if f == nil || where.Queue != "" && f.Queue != where.Queue || !isVisible(ctx, f.Queue) {
 				return
 			}
 			if needsRow && (e == nil || !fsm.SelectsAttempt(r, rest, e, events[i].Attempt(e))) {

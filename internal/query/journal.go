@@ -3,7 +3,9 @@ package query
 import (
 	"context"
 	"encoding/binary"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -37,7 +39,7 @@ func GetJournal(ctx context.Context, s shard.Source, id fsm.Identity, p Paging) 
 		if err != nil {
 			return Journal{}, nil, err
 		}
-		return journalPage(r, e, from, p.Limit, true)
+		return journalPage(ctx, r, e, from, p.Limit, true)
 	})
 }
 
@@ -48,7 +50,7 @@ func LoadJournal(ctx context.Context, s shard.Source, id fsm.Identity, fencing u
 		if err != nil {
 			return Journal{}, nil, err
 		}
-		page, next, err := journalPage(r, e, from, p.Limit, false)
+		page, next, err := journalPage(ctx, r, e, from, p.Limit, false)
 		if err == nil && int(page.Total) != fsm.JournalLength(r, e) { // the handler would repeat the missing steps
 			return Journal{}, nil, refuse(fsm.NotFound, "entries of the execution's journal are lost; see 'carillon cluster repair'")
 		}
@@ -100,28 +102,52 @@ func isNewOutcome(entry *storagev1.JournalEntry) bool {
 		entry.Kind == storagev1.JournalKind_JOURNAL_KIND_RUN && entry.State != storagev1.JournalState_JOURNAL_STATE_DONE
 }
 
-// journalPage starts at the position that from encodes.
-func journalPage(r fsm.Reader, e *storagev1.Execution, from []byte, limit int, withSignals bool) (page Journal, next []byte, err error) {
+// journalPage starts at the position that from encodes. It measures the entries first, and then copies only those of the page.
+func journalPage(
+	ctx context.Context, r fsm.Reader, e *storagev1.Execution, from []byte, limit int, withSignals bool,
+) (page Journal, next []byte, err error) {
 	first, n := binary.Uvarint(from)
 	if n != len(from) {
 		return Journal{}, nil, shard.ErrPageToken
 	}
-	all, size := fsm.ReadJournal(r, e), 0
-	page = Journal{Execution: e, Total: uint32(len(all)), HasNewOutcomes: slices.ContainsFunc(all, isNewOutcome)}
-	for _, entry := range all {
+	page.Execution = e
+	sizes := map[uint32]int{} // by position
+	fsm.ScanJournal(r, e, func(entry *storagev1.JournalEntry) {
+		page.Total++
+		page.HasNewOutcomes = page.HasNewOutcomes || isNewOutcome(entry)
 		if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD && entry.State == storagev1.JournalState_JOURNAL_STATE_PENDING {
 			page.PendingChildren++
 		}
-		if next != nil || uint64(entry.Position) < first || !withSignals && entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL {
-			continue
+		if uint64(entry.Position) >= first && (withSignals || entry.Kind != storagev1.JournalKind_JOURNAL_KIND_SIGNAL) {
+			sizes[entry.Position] = entry.SizeVT() + journalEntryOverhead
 		}
-		if size += entry.SizeVT() + journalEntryOverhead; size > MaxJournalPageBytes || len(page.Entries) == limit {
-			next = binary.AppendUvarint(nil, uint64(entry.Position))
-		} else {
-			page.Entries = append(page.Entries, entry)
+	})
+	size, indexes := 0, map[uint32]int{}
+	for i, position := range slices.Sorted(maps.Keys(sizes)) {
+		if i == limit || size+sizes[position] > MaxJournalPageBytes {
+			next = binary.AppendUvarint(nil, uint64(position))
+			break
 		}
+		size, indexes[position] = size+sizes[position], i
 	}
+	if err := reserveMemory(ctx, size); err != nil {
+		return Journal{}, nil, err
+	}
+	page.Entries = make([]*storagev1.JournalEntry, len(indexes))
+	fsm.ScanJournal(r, e, func(entry *storagev1.JournalEntry) {
+		if i, ok := indexes[entry.Position]; ok {
+			page.Entries[i] = copyEntry(entry)
+		}
+	})
 	return page, next, nil
+}
+
+// copyEntry copies an entry out of its row. CloneVT would share the strings.
+func copyEntry(entry *storagev1.JournalEntry) *storagev1.JournalEntry {
+	encoded, _ := entry.MarshalVT() // it has no field that can fail
+	copied := &storagev1.JournalEntry{}
+	_ = copied.UnmarshalVTUnsafe(encoded) // it was just encoded
+	return copied
 }
 
 // FindRecipient returns the execution that a signal is for. Its Key is nil if its one-shot job was paused before it fired.
@@ -143,6 +169,27 @@ func FindJobRecipient(ctx context.Context, s shard.Source, job fsm.JobRef) (Exec
 		}
 		return findRecipient(r, found.ID)
 	})
+}
+
+// IsUnawaitedSignal reports whether sending a signal would store one that no wait needs in order to end. It is false if the signal exists
+// already, or if the execution accepts none.
+func IsUnawaitedSignal(r fsm.Reader, id fsm.Identity, name string) bool {
+	found, err := findRecipient(r, id)
+	state := found.Row.GetState()
+	if err != nil || state >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED && state != storagev1.ExecutionState_EXECUTION_STATE_DEAD {
+		return false
+	}
+	var waits []string
+	isStored := false
+	fsm.ScanJournal(r, found.Row, func(entry *storagev1.JournalEntry) {
+		isStored = isStored || entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL && entry.Name == name
+		if entry.State == storagev1.JournalState_JOURNAL_STATE_PENDING && slices.Contains(entry.Signals, name) {
+			waits = append(waits, strings.Clone(entry.Name))
+		}
+	})
+	// A wait stays pending after its first signal, until its handler returns for it.
+	hasNoOutcome := func(wait string) bool { return fsm.ReadAwaitedEntries(r, found.Row, []string{wait}, 0).Finish == nil }
+	return !isStored && !slices.ContainsFunc(waits, hasNoOutcome)
 }
 
 func findRecipient(r fsm.Reader, id fsm.Identity) (Execution, error) {

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -55,7 +56,7 @@ func (s *Situation) readJournals(r fsm.Reader) {
 }
 
 func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
-	received, entries := map[string]bool{}, fsm.ReadJournal(r, e)
+	received, entries := map[string]bool{}, readWithoutValues(r, e)
 	for _, entry := range entries {
 		hasFailed := entry.State == storagev1.JournalState_JOURNAL_STATE_FAILED || entry.State == storagev1.JournalState_JOURNAL_STATE_CANCELLED
 		if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_SIGNAL {
@@ -85,6 +86,16 @@ func summarizeJournal(r fsm.Reader, e *storagev1.Execution) (s JournalSummary) {
 		s.applyCancellation(entries[i], entries)
 	}
 	return s
+}
+
+// readWithoutValues is fsm.ReadJournal without the values, which can take megabytes.
+func readWithoutValues(r fsm.Reader, e *storagev1.Execution) (entries []*storagev1.JournalEntry) {
+	fsm.ScanJournal(r, e, func(entry *storagev1.JournalEntry) {
+		entry.Value = nil
+		entries = append(entries, copyEntry(entry))
+	})
+	slices.SortFunc(entries, func(a, b *storagev1.JournalEntry) int { return cmp.Compare(a.Position, b.Position) })
+	return entries
 }
 
 func isCancellation(entry *storagev1.JournalEntry) bool {

@@ -45,7 +45,7 @@ func concat[T any](
 // fillPage doubles the number of shards that it reads concurrently for as long as the page is not full.
 func fillPage[T any](ctx context.Context, v shard.Viewer, walk *shard.Walk, p Paging, read pageReader[T]) (items []T, next string, err error) {
 	readPage := shard.Reading(v, p.Stale, func(id uint32, r fsm.Reader) (page shard.Page[T], _ error) {
-		page.Items, page.Next = read(r, walk.Key(id), p.Limit-len(items))
+		page.Items, page.Next = read(visibleRows(ctx, r), walk.Key(id), p.Limit-len(items))
 		return page, nil
 	})
 	unread := func() string { return walk.Token(walk.Key(walk.Rest()[0])) }
@@ -179,7 +179,8 @@ func ListUpcoming(ctx context.Context, s shard.Source, f fsm.UpcomingFilter, p P
 	key := func(run fsm.UpcomingRun) []byte { return run.Key }
 	merged, err := shard.WithMap(s, func(m *shard.Map) (merged shard.Page[fsm.UpcomingRun], err error) {
 		read := shard.Reading(s, p.Stale, func(_ uint32, r fsm.Reader) (page shard.Page[fsm.UpcomingRun], _ error) {
-			page.Items, page.Next = fsm.ListUpcoming(r, f, at.Key, p.Limit, max(maxRowsPerPage/len(m.Shards()), minTimersPerShard))
+			budget := max(maxRowsPerPage/len(m.Shards()), minTimersPerShard)
+			page.Items, page.Next = fsm.ListUpcoming(visibleRows(ctx, r), f, at.Key, p.Limit, budget)
 			return page, nil
 		})
 		err = shard.Fold(ctx, m.Shards(), shard.Concurrency, read, func(page shard.Page[fsm.UpcomingRun]) {
@@ -205,7 +206,7 @@ func ListHistory(
 	list := shard.ListOf("history"+ifSet("newest", isNewestFirst)+selectionName(f.Selection), job.Tenant, job.JobID)
 	return pageOfJob(ctx, s, job, list, p, func(r fsm.Reader, from []byte) (History, []byte, error) {
 		view, exists := fsm.GetJob(r, job.Tenant, job.JobID)
-		h := fsm.ReadSelectedHistory(r, f, isNewestFirst, from, p.Limit)
+		h := fsm.ReadSelectedHistory(visibleRows(ctx, r), f, isNewestFirst, from, p.Limit)
 		if !exists && p.Token == "" && isEmpty(h) && isEmpty(fsm.ReadHistory(r, job.Tenant, job.JobID, nil, 1)) {
 			return History{}, nil, refuse(fsm.NotFound, "no job %q in tenant %q, and no history of it", job.JobID, job.Tenant)
 		}

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -48,7 +49,7 @@ func ListFinishedExecutions(
 		fsm.FindFinished(r, events, func(i int, e *storagev1.Execution) {
 			// A dead letter that was requeued has a newer ending.
 			isCurrent := e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing
-			if isCurrent && fsm.MatchesExecution(r, f, labels, e) {
+			if isCurrent && isVisible(ctx, e.Template.GetQueue()) && fsm.MatchesExecution(r, f, labels, e) {
 				found[i] = new(listedExecution(r, e, withPayloads, p))
 			}
 		})
@@ -80,6 +81,9 @@ func ListNewestJobs(
 			one := f
 			one.IDPrefix = event.ID.JobID // the job itself is the first row with that prefix
 			v, _ := fsm.ListJobs(r, one, nil, 1, 1)
+			if len(v) == 0 || !isVisible(ctx, cmp.Or(v[0].Job.Template.GetQueue(), v[0].Job.Queue)) {
+				continue
+			}
 			v = search.keep(r, v)
 			// An undeleted job has a second event, after its creation.
 			if len(v) > 0 && v[0].JobID == event.ID.JobID && v[0].Job.Incarnation == event.ID.Incarnation && v[0].Job.CreatedMs >= event.Position.AtMS {

@@ -39,7 +39,14 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 	// The finder has no budget, so that each job is looked up completely or not at
 	// all.
 	f, size := search.NewFinder(r, 0), 0
+	hidden := hiddenRowsOf(r, budget)
 	filter.scan(r, start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
+		if hidden.maySkip() {
+			_, j := rows.DecodeJob(key, value)
+			if hidden.skip(rows.JobQueue(j)) {
+				return true
+			}
+		}
 		if f.Spend(); len(jobs) == limit || size >= bound.MaxPageBytes || f.Spent > max(budget, 1) {
 			next = bytes.Clone(key)
 			return false
@@ -106,7 +113,7 @@ const jobLookupCost = 8
 func ListExecutionsByLabel(
 	r rows.Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
 ) (found []*storagev1.Execution, next []byte) {
-	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: filter, limit: limit}
+	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: filter, limit: limit, hidden: hiddenRowsOf(r, budget)}
 	matches := filter.matcher(lookups{r, w.Finder}, labels)
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
 		if e == nil || late || !matches(e) {
@@ -154,7 +161,7 @@ func ReadSelectedHistory(r rows.Reader, f ExecutionFilter, isNewestFirst bool, c
 		return readNewestHistory(r, f, cursor, limit)
 	}
 	h, matches := &History{}, f.matcher(r, nil)
-	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: f, limit: limit}
+	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: f, limit: limit, hidden: hiddenRowsOf(r, maxHistoryRows)}
 	h.Next = w.run(cursor, func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
 		return h.add(&f, matches, e, v, late)
 	})
@@ -186,6 +193,18 @@ type walk struct {
 	*search.Finder
 	filter ExecutionFilter
 	limit  int
+	hidden hiddenRows
+}
+
+// skips reports whether a row is left out because it holds a hidden execution. Finding that out does not use the budget.
+func (w *walk) skips(key, value []byte) bool {
+	if !w.hidden.maySkip() {
+		return false
+	}
+	spent := w.Spent
+	e, _, _ := w.decode(key, value)
+	w.Spent = spent
+	return e.GetTemplate() != nil && w.hidden.skip(e.Template.Queue)
 }
 
 // run calls fn for each row from cursor on; fn reports whether it took it. It returns the next page's cursor.
@@ -200,6 +219,9 @@ func (w *walk) run(cursor []byte, fn func(e *storagev1.Execution, v *storagev1.R
 			start = cursor
 		}
 		w.Rows.Scan(start, s.End, func(key, value []byte) bool {
+			if w.skips(key, value) {
+				return true
+			}
 			if taken >= w.limit || size >= bound.MaxPageBytes || !w.Spend() {
 				next = bytes.Clone(key)
 				return false

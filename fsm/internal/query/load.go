@@ -260,8 +260,14 @@ func ListUpcoming(r rows.Reader, filter UpcomingFilter, cursor []byte, limit, bu
 	if bytes.Compare(start, end) >= 0 || !mayHaveTimers(r, filter.Tenant) {
 		return nil, nil
 	}
-	read := 0
+	read, hidden := 0, hiddenRowsOf(r, budget)
 	r.Scan(start, end, func(key, value []byte) bool {
+		if hidden.maySkip() {
+			run, ok := (&UpcomingFilter{Tenant: filter.Tenant}).runOf(key, value)
+			if ok && hidden.skip(run.Queue) {
+				return true
+			}
+		}
 		if read++; len(runs) == limit || read > max(budget, 1) {
 			next = bytes.Clone(key)
 			return false

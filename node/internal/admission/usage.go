@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -39,7 +40,7 @@ func (c *Controller) TakeQuota(
 // bytes, and reserves nothing.
 func (c *Controller) StorageFull(shard uint32, tenant string) string {
 	if node := c.disks.lowNode(shard); node != "" {
-		return "node " + node + " is below its disk reserve"
+		return backend.DiskReserveReason(node)
 	}
 	if !c.quotas.busy.Load() {
 		return ""

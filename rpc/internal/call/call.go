@@ -9,12 +9,17 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Call is what a handler knows about its request apart from the message, and what it adds to the response.
 type Call struct {
 	// Name is the name of the API call, or empty if the path is not that of one.
 	Name string
+	// Facts are those that the call declares. They are nil if a handler is called directly.
+	Facts *carillonv1.CallFacts
+	// HasTakenQuota is set once the handler has asked for quota for new work.
+	HasTakenQuota bool
 	// RequestID is the caller's X-Request-Id or a generated one. It appears in the log, the response and the call's events.
 	RequestID string
 	TraceID   string

@@ -19,7 +19,8 @@ const (
 	maxIdentityBytes = limits.MaxInflightBytes / 4 * 3
 )
 
-// Budget bounds the memory of the request messages that a node is receiving or working on. It is safe for concurrent use.
+// Budget bounds the memory of the request messages that a node is receiving or working on, and of the pages that it is sending. It is safe
+// for concurrent use.
 //
 // A request is charged for the bytes that have arrived, never for those it announces. Heartbeats and completions, which
 // keep leases alive, may exceed the common limit by a reserve. When even that is used up they take the memory of requests
@@ -52,19 +53,31 @@ type interrupter interface {
 type Tier int
 
 const (
-	Ordinary Tier = iota
+	// Page is the response to a paged call. It may use half of the budget, so that readers cannot keep new work out.
+	Page Tier = iota
+	// WorkerPage is a page that a worker needs to continue an execution. It may use three quarters.
+	WorkerPage
+	Ordinary
 	// LargeReport is a heartbeat or completion of more than limits.SmallReportBytes. It may use half of the reserve.
 	LargeReport
 	SmallReport
 )
 
-func (t Tier) limit() int64 { return limits.MaxInflightBytes + int64(t)*limits.ReportReserveBytes/2 }
+var tierLimits = [...]int64{
+	Page:        limits.MaxInflightBytes / 2,
+	WorkerPage:  limits.MaxInflightBytes / 4 * 3,
+	Ordinary:    limits.MaxInflightBytes,
+	LargeReport: limits.MaxInflightBytes + limits.ReportReserveBytes/2,
+	SmallReport: limits.MaxInflightBytes + limits.ReportReserveBytes,
+}
+
+func (t Tier) limit() int64 { return tierLimits[t] }
 
 // Resize sets the size of a charge, and reports whether the budget allowed it. Shrinking always succeeds.
 func (b *Budget) Resize(c *Charge, size int64, t Tier) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if size > c.size && t == Ordinary && c.Identity != "" && b.byIdentity[c.Identity]+size-c.size > maxIdentityBytes {
+	if size > c.size && t <= Ordinary && c.Identity != "" && b.byIdentity[c.Identity]+size-c.size > maxIdentityBytes {
 		return false
 	}
 	if size > c.size && !b.reclaim(c, t.limit()-(size-c.size), t) {
@@ -80,7 +93,7 @@ func (b *Budget) reclaim(c *Charge, target int64, t Tier) bool {
 	if b.used <= target {
 		return true
 	}
-	if t != Ordinary {
+	if t > Ordinary {
 		return b.shed(c, target, ShedLag) || b.shed(c, target, 0)
 	}
 	now := time.Now()

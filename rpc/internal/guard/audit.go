@@ -54,7 +54,7 @@ func (c *Caller) beginAudit(ctx context.Context, r Rule) (finish func(outcome st
 // isRoutine reports whether a change to jobs is anonymous, or needs only the producer grants of p.
 func isRoutine(p *access.Principal, s *scope) bool {
 	isPrivileged := func(at tenantQueue) bool { return p != nil && !p.AllowsAsProducer(access.Write, at.tenant, at.queue) }
-	for at := range s.stepQueues {
+	for at := range s.reached {
 		if isPrivileged(at) {
 			return false
 		}

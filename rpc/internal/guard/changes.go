@@ -27,8 +27,11 @@ func inspectUpdateJob(s *scope, r *v1.UpdateJobRequest) error {
 		}
 		s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, queue.name}}
 	}
-	if slices.Contains(fields, "state") || r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING ||
+	if r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING ||
 		slices.Contains(fields, "schedule") && s.stored.GetOverlap() == storagev1.Overlap_OVERLAP_CANCEL_RUNNING {
+		s.cancels = anyExecution
+	}
+	if slices.Contains(fields, "state") || s.cancels != nil {
 		return needExecutionQueues(s)
 	}
 	return nil
@@ -40,6 +43,7 @@ func inspectPutJob(s *scope, r *v1.PutJobRequest) error {
 	}
 	s.changed = []tenantQueue{{s.tenant, s.queue}, {s.tenant, cmp.Or(r.Job.GetQueue(), limits.DefaultName)}}
 	if r.Job.GetOverlap() == v1.Overlap_OVERLAP_CANCEL_RUNNING {
+		s.cancels = anyExecution
 		return needExecutionQueues(s)
 	}
 	return nil
@@ -60,7 +64,7 @@ func inspectFilterTask(s *scope, r filterRequest) error {
 		return err
 	}
 	_, deletesJobs := r.(*v1.DeleteJobsRequest)
-	err := needRunningSteps(s, filter, deletesJobs)
+	err := needStepsAndChildren(s, filter, deletesJobs)
 	if deletesJobs && err == nil {
 		err = searchExecutionQueues(s, filter)
 	}
@@ -73,7 +77,7 @@ func needExecutionQueues(s *scope) error {
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || s.principal.Allows(access.Write, s.tenant, access.All) {
 		return nil
 	}
-	if err := needRunningSteps(s, &storagev1.Filter{Tenant: s.tenant, JobId: s.name}, true); err != nil {
+	if err := needStepsAndChildren(s, &storagev1.Filter{Tenant: s.tenant, JobId: s.name}, true); err != nil {
 		return err
 	}
 	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -203,7 +204,7 @@ func Wrap(r Rule, handle call.Handler) call.Handler {
 		if finish != nil {
 			defer func() { finish(outcomeOf(res != nil, err)) }()
 		}
-		res, err = handle(ctx, req)
+		res, err = handle(c.restrictLists(ctx, r), req)
 		if r.IsReport && !c.hasValidLease { // so nothing was done
 			err = cmp.Or(c.guard.limiter.TakeCaller(c.source, 1), err)
 		}
@@ -218,6 +219,15 @@ func Wrap(r Rule, handle call.Handler) call.Handler {
 		}
 		return res, nil
 	}
+}
+
+// restrictLists hides from the queries of a paged call the queues of its tenant that the caller may not read.
+func (c *Caller) restrictLists(ctx context.Context, r Rule) context.Context {
+	tenant, principal := c.scope.tenant, c.Effective
+	if r.Facts.Page != carillonv1.CallFacts_PAGE_ITEMS || tenant == "" || c.MayRead(tenant, access.All) {
+		return ctx
+	}
+	return query.WithVisibleQueues(ctx, func(queue string) bool { return principal.Allows(access.Read, tenant, cmp.Or(queue, access.All)) })
 }
 
 // observe counts a not-found response toward the caller's alarm. It returns err.

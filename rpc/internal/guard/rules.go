@@ -49,16 +49,29 @@ func NewRule(method protoreflect.MethodDescriptor) (Rule, error) {
 	if !isKnown || !hasCheck || !check.accepts(request.Zero().Interface()) || needsTenant && facts.Tenant == nil {
 		return Rule{}, fmt.Errorf("%s with %s cannot be checked for %s", facts.Permission, facts.Scope, method.FullName())
 	}
+	if facts.Cancels && !findsChildren(facts.Scope, request.Zero().Interface()) {
+		return Rule{}, fmt.Errorf("%s cancels, but %s does not find the children of its executions", method.FullName(), facts.Scope)
+	}
 	return Rule{
 		Facts: facts, permission: permission, category: access.Category(facts.Audit), scope: check,
 		IsReport: facts.Scope == v1.CallFacts_SCOPE_LEASE && method.Name() != "ListItems", // it reads results, so the limits apply
 	}, nil
 }
 
+// findsChildren reports whether the check of a scope calls needChildren for requests of this type.
+func findsChildren(scope v1.CallFacts_Scope, req proto.Message) bool {
+	_, hasFilter := req.(filterRequest)
+	return scope == v1.CallFacts_SCOPE_EXECUTION || scope == v1.CallFacts_SCOPE_JOB_AND_EXECUTIONS ||
+		scope == v1.CallFacts_SCOPE_DEAD_LETTERS || scope == v1.CallFacts_SCOPE_WHOLE_TENANT && hasFilter
+}
+
 // check authorizes a request, and describes it in s.
 func (r Rule) check(s *scope, req proto.Message) error {
 	s.kind, s.name = r.Facts.Kind, r.Facts.Name.In(req)
 	s.isStale, s.maxStaleness = stalenessOf(req)
+	if r.Facts.Cancels {
+		s.cancels = anyExecution
+	}
 	describeRequest(s, req)
 	d, where := demand{r.permission, r.Facts.Tenant.In(req), r.Facts.Queue.In(req)}, validate.WhereOf(req)
 	if where != nil { // it replaces the request's other filters
@@ -151,6 +164,9 @@ var scopeChecks = map[v1.CallFacts_Scope]scopeCheck{
 	}),
 	v1.CallFacts_SCOPE_DEAD_LETTERS: checkOf(func(s *scope, _ demand, r validate.DeadLetterSelection) error {
 		requeue, isRequeue := r.(*v1.RequeueDeadLettersRequest)
+		if len(requeue.GetRepeatSteps()) > 0 || requeue.GetUseCurrentDefinition() { // a step that starts over loses its children
+			s.cancels = isWorkflowRun
+		}
 		err := s.deadLetters(r, requeue.GetToQueue())
 		if isRequeue {
 			s.detail = describeRequeueChanges(requeue) + s.detail // first, because a long list of ids is truncated

@@ -46,13 +46,23 @@ type scope struct {
 	stored *storagev1.Job
 	// changed lists where the call changes existing jobs, unless tenant and queue say it all.
 	changed []tenantQueue
-	// stepQueues holds where the steps of the workflows that the call affects run.
-	stepQueues map[tenantQueue]bool
+	// reached holds the queues of the workflow steps and children that the call affects.
+	reached map[tenantQueue]bool
+	// cancels selects the executions whose children are cancelled if the call applies to them. It is nil if the call cancels none.
+	cancels selector
 	// debounced has the workflows that the creates in the request would replace or cancel.
 	debounced debouncedSteps
 }
 
 type tenantQueue struct{ tenant, queue string }
+
+// reach notes that the call affects a step or a child in a queue.
+func (s *scope) reach(tenant, queue string) {
+	if s.reached == nil {
+		s.reached = map[tenantQueue]bool{}
+	}
+	s.reached[tenantQueue{tenant, queue}] = true
+}
 
 func (s *scope) target() string {
 	name := s.name
@@ -220,16 +230,21 @@ func (s *scope) executions(p access.Permission, field string, ids []string) (ten
 		}
 	}
 	queues, steps := make([]string, len(toRead)), make([][]*storagev1.Step, len(toRead))
+	mayHaveChildren := make([]bool, len(toRead))
 	_, err = query.FindExecutions(s.ctx, s.guard.state, toRead, func(i int, e *storagev1.Execution, _ []byte) {
 		if e != nil {
 			queues[i] = cmp.Or(strings.Clone(e.Template.GetQueue()), access.All)
 			steps[i] = query.StepQueues(e.Template.GetSteps())
+			mayHaveChildren[i] = e.HasJournal || len(steps[i]) > 0
 		}
 	})
 	for i, queue := range queues {
 		if err == nil && queue != "" {
 			s.queue = queue
 			err = cmp.Or(s.needStored(p, toRead[i].Tenant, queue), needSteps(s, p, toRead[i].Tenant, steps[i]))
+		}
+		if err == nil && mayHaveChildren[i] {
+			err = needChildrenOf(s, p, toRead[i])
 		}
 	}
 	if err != nil {

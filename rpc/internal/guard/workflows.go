@@ -34,10 +34,8 @@ func needSteps[S step](s *scope, p access.Permission, tenant string, steps []S) 
 		case !validate.IsName(queue):
 		case !s.principal.Allows(p, tenant, queue):
 			return denied(s.principal, p, fmt.Sprintf(" for tenant %q and queue %q, which step %.80q runs in", tenant, queue, step.GetName()))
-		case s.stepQueues == nil:
-			s.stepQueues = map[tenantQueue]bool{{tenant, queue}: true}
 		default:
-			s.stepQueues[tenantQueue{tenant, queue}] = true
+			s.reach(tenant, queue)
 		}
 	}
 	return nil
@@ -51,31 +49,42 @@ func needStoredSteps(s *scope) error {
 	return needSteps(s, access.Write, s.tenant, s.stored.GetTemplate().GetSteps())
 }
 
-// needRunningSteps checks the steps of the matching runs that have started and not finished. These keep the definition that they
-// started with, so the job's own does not decide. If the filter selects jobs, it includes the runs that they have left in other queues.
-func needRunningSteps(s *scope, f *storagev1.Filter, selectsJobs bool) error {
+// needStepsAndChildren checks the steps of the matching runs that have started and not finished, and the children that the call would
+// cancel. Runs keep the definition that they started with, so the job's own does not decide. If the filter selects jobs, it includes the
+// executions that they have left in other queues.
+func needStepsAndChildren(s *scope, f *storagev1.Filter, selectsJobs bool) error {
 	var labels []fsm.LabelFilter
 	for _, l := range f.Labels {
 		labels = append(labels, fsm.LabelFilter{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
 	}
-	running := fsm.ExecutionFilter{
-		Tenant: f.Tenant, JobID: f.JobId, State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING, Selection: f.Selection,
-	}
-	return query.CheckExecutions(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
+	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool {
 		isInQueue := f.Queue == "" || e.Template.Queue == f.Queue
 		if !isInQueue && selectsJobs {
 			j := fsm.ReadJob(r, e.Tenant, e.JobId)
 			isInQueue = j.GetIncarnation() == e.Incarnation && cmp.Or(j.Template.GetQueue(), j.Queue) == f.Queue
 		}
-		if !isInQueue || !strings.HasPrefix(e.JobId, f.IdPrefix) {
+		return isInQueue && strings.HasPrefix(e.JobId, f.IdPrefix)
+	}
+	matching := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, Selection: f.Selection}
+	running := matching
+	running.State = storagev1.ExecutionState_EXECUTION_STATE_RUNNING
+	err := query.CheckExecutions(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
+		if !isSelected(r, e) {
 			return nil
 		}
 		return needRunSteps(s, access.Write, e)
 	})
+	if err != nil {
+		return err
+	}
+	return needChildren(s, access.Write, fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}, func(r fsm.Reader, e *storagev1.Execution) bool {
+		isUnfinished := e.State < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+		return isUnfinished && isSelected(r, e) && fsm.MatchesExecution(r, matching, labels, e)
+	})
 }
 
-// needDeadSteps checks the steps of the runs that a requeue or a purge selects by a filter, and the definitions that a requeue
-// adopts. The search has no limit, because other dead letters must not be able to hide a run from it, and the task reads the
+// needDeadSteps checks the steps and children of the dead letters that a requeue or a purge selects by a filter, and the definitions that
+// a requeue adopts. The search has no limit, because other dead letters must not be able to hide a run from it, and the task reads the
 // same rows.
 func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 	f := validate.DeadLetterFilter(req)
@@ -94,6 +103,10 @@ func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
 		dead.Selection = v.Where(where, anyTimeMS)
 	}
 	if err := v.Err(); err != nil {
+		return err
+	}
+	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool { return fsm.MatchesExecution(r, dead, nil, e) }
+	if err := needChildren(s, access.Operate, fsm.JobRef{Tenant: tenant, JobID: f.JobId}, isSelected); err != nil {
 		return err
 	}
 	return query.CheckExecutions(s.ctx, s.guard.state, dead, nil, func(r fsm.Reader, e *storagev1.Execution) (err error) {
@@ -178,7 +191,7 @@ func readDebouncedSteps(s *scope, creates ...*v1.CreateJobRequest) {
 	}
 }
 
-// needDebouncedSteps checks the steps of the workflows that a create would replace or cancel.
+// needDebouncedSteps checks the steps and children of the jobs that a create would replace or cancel.
 func needDebouncedSteps(s *scope, found query.Debounced) error {
 	if found.Err != nil && !s.principal.Allows(access.Write, s.tenant, access.All) {
 		return found.Err
@@ -188,5 +201,5 @@ func needDebouncedSteps(s *scope, found query.Debounced) error {
 			return connect.NewError(denial.Code(), fmt.Errorf("%s, because the debounce key would replace or cancel that workflow", denial.Message()))
 		}
 	}
-	return nil
+	return needChildQueues(s, access.Write, s.tenant, found.ChildQueues, "the job that it supersedes")
 }

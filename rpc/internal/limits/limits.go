@@ -142,8 +142,14 @@ const (
 	MaxWindow         = Year
 )
 
-// MaxPageStepBytes limits the workflow steps on a page of jobs, well below the 4 MiB that gRPC clients accept by default.
-const MaxPageStepBytes = 2 << 20
+const (
+	// DefaultGRPCMessageBytes is the largest response that gRPC clients accept by default.
+	DefaultGRPCMessageBytes = 4 << 20
+	// MaxPageBytes limits a page with more than one item. It leaves a margin for warnings and tokens.
+	MaxPageBytes = 3 << 20
+	// MaxDecodedBytes limits the memory that the nested messages of a request take once they are decoded, apart from their contents.
+	MaxDecodedBytes = 128 << 20
+)
 
 // MaxMaskPaths is the most nested paths in an update mask. It is enough to remove and add every label and header.
 const MaxMaskPaths = 300

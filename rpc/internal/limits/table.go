@@ -138,7 +138,9 @@ var Table = []Section{
 	}},
 	{"Work per query", []Limit{
 		{"payload_page", "ListExecutions with payloads", "16 executions per page", "", "the page is short"},
-		{"step_pages", "one page of ListJobs, ListSteps or ListItems", "ListJobs: 2 MiB of steps; the others: about 8 MiB of executions, of 64 MiB that are examined", "", "the page is short"},
+		{"page_bytes", "one page of any call with a `page_size`, and of a journal", "3 MiB in the binary encoding, or one item", "", "the page is short"},
+		{"step_pages", "the work for one page of ListSteps", "64 MiB of executions", "", "the page is short"},
+		{"hidden_rows", "the jobs, executions or timers that a page skips because its caller may not read their queues", "100,000 per shard; ListUpcomingRuns: as many divided among the shards, at least 10,000 each", "", "the page is short"},
 		{"view_pages", "the work for one page of a view", "ListUpcomingRuns: 20,000 timers divided among the shards, at least 2,000 each; ListFailures and `newest_first`: about 32 MiB of events and 2,000 lookups, and for the latter 100 results; `with_last_run`: about 20,000 reads per shard", "", "the page is short"},
 		{"listed_workers", "ListWorkers", "25,000 names per node, counting each worker and each of its queues; 80,000 leases divided among the shards, at least 5,000 each", "", "further workers and leases are left out, and `incomplete` is set"},
 		{"queue_demand", "GetQueueDemand", "16,000 ready executions and as many due timers, divided among the shards, at least 1,000 each; fewer under pause rules and slow rates; all leases", "", "`incomplete` is set"},
@@ -151,10 +153,10 @@ var Table = []Section{
 	}},
 	{"Requests", []Limit{
 		{"batch_items", "a batch's `items`", "1 to 10,000", "", ""},
-		{"batch_bytes", "a request message", "batch calls: 32 MiB; others: their service's `max_request_kib` in the schema, or else 1 MiB plus 1.5 times the payload limit", "", "`invalid_argument` over REST or if `Content-Length` was sent, otherwise `resource_exhausted`"},
+		{"batch_bytes", "a request message", "batch calls: 32 MiB; others: their service's `max_request_kib` in the schema or, if it has `carries_payloads`, 1 MiB plus 1.5 times the payload limit", "", "`invalid_argument` over REST or if `Content-Length` was sent, otherwise `resource_exhausted`"},
 		{"dead_letter_ids", "`execution_ids` of a requeue or purge", "1,000", "", ""},
 		{"mask_paths", "nested paths in `update_mask`", "300", "", ""},
-		{"parts", "nested messages and values in one request, at any depth", "200,000 messages, and 2,000,000 values in lists and maps; in JSON, fields count as values", "", ""},
+		{"parts", "nested messages and values in one request, at any depth, including those in the `jobs` of UndeleteJobs", "2,000,000 values in lists and maps. In JSON, 200,000 messages, and fields count as values. In the binary encoding, 200,000 top-level fields, and messages that take 128 MiB once decoded, at 50 to 500 bytes each", "", ""},
 		{"apply_file", "the files of `carillon apply`", "1 GiB and 1,000,000 jobs in total, 32 MiB per document", "", "rejected by the command"},
 		{"request_headers", "the request line and HTTP headers", "32 KiB, within 10 s; over HTTP/2 within 35 s", "", "HTTP 431, or the connection is closed"},
 		{"other_bytes", "the body of a health check, a reflection stream or a request for metrics", "64 KiB, before and after decompression", "", "`resource_exhausted`; `/healthz`, `/readyz` and `/metrics` ignore the body"},
@@ -164,11 +166,12 @@ var Table = []Section{
 	}},
 	{"Shared resources", []Limit{
 		{"inflight_bytes", "the memory of all requests at a node", "256 MiB in total, counted as the bytes arrive; a compressed request counts at its largest possible size until it is decoded. Heartbeats and completions may use another 64 MiB (32 MiB if the request exceeds 10 MiB), and beyond that evict requests from slow clients", "", "`resource_exhausted`"},
+		{"page_memory", "the memory of the pages that a node is sending, including those of journals", "a page of more than 64 KiB counts three times its size towards the memory of all requests, and is read only while that stays within 128 MiB, or 192 MiB for a worker", "", "the call waits up to 10 s, and then fails with `resource_exhausted`"},
 		{"turns", "`schedule` with exclusions or `GAP_SKIP`, previews, and calls that count a job's occurrences", "half of the CPUs; a call waits up to 2 s for one", "", "`resource_exhausted`"},
 		{"waiters", "calls that wait for a result", "10,000 per node", "", "`resource_exhausted`"},
 		{"identity_share", "one identity, while authentication is enforced", "half of the long polls that others leave free at a node: up to 500 for events, 5,000 for results, 10,000 claims and 2,048 for the audit log. Likewise 500 pause rules for an operator of some tenants. 192 MiB of request memory", "", "`resource_exhausted`; `unavailable` for the audit log; `failed_precondition` for pause rules"},
 		{"pause_rules", "pause rules", "1,000 per cluster, including expired ones", "", "`failed_precondition`"},
 		{"cancel_tasks", "unfinished CancelExecutions tasks, including dry runs", "16 per tenant", "", "`resource_exhausted`"},
-		{"disk_reserve", "the [disk reserve](../operations/running.md#disk-space) of each of a shard's nodes", "`--disk-reserve-bytes`, 0 to 16 TiB; by default 2 % of the volume, from 1 to 8 GiB, but at most a tenth of it", "", "`resource_exhausted` for new jobs, triggers and backfills"},
+		{"disk_reserve", "the [disk reserve](../operations/running.md#disk-space) of each of a shard's nodes", "`--disk-reserve-bytes`, 0 to 16 TiB; by default 2 % of the volume, from 1 to 8 GiB, but at most a tenth of it", "", "`resource_exhausted` for new jobs, triggers, backfills and [added data](edge-cases.md#limits-and-quotas)"},
 	}},
 }

@@ -26,6 +26,7 @@ type exchange struct {
 	procedure string
 	counted   bool
 	body      intake
+	page      pageMemory
 	call      call.Call
 	caller    *guard.Caller
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -28,6 +29,7 @@ type Method struct {
 
 	procedure string
 	schema    protoreflect.MethodDescriptor
+	facts     *callspec.Call
 	// connect serves Connect, gRPC and gRPC-web.
 	connect http.Handler
 	// maxBytes bounds the request's message.
@@ -84,7 +86,8 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 		return err
 	}
 	facts, name, handle := rule.Facts, string(schema.Name()), m.call
-	m.schema, m.procedure, m.report = schema, fmt.Sprintf("/%s/%s", schema.Parent().FullName(), name), rule.IsReport
+	m.schema, m.procedure = schema, fmt.Sprintf("/%s/%s", schema.Parent().FullName(), name)
+	m.report = rule.IsReport && schema.Input().Fields().ByName("wait") == nil // long polls could keep the whole reserve
 	m.hintsLeader = slices.Contains([]protoreflect.Name{"JobService", "WorkerService", "ExchangeService", "JournalService"}, schema.Parent().Name())
 	m.maxBytes = cmp.Or(facts.MaxRequestBytes, s.cfg.MaxPayloadBytes*3/2+1<<20)
 	if facts.Batch {
@@ -96,7 +99,13 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 		}
 		return handle(ctx, req)
 	}
-	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, withPayloadForms(guard.Wrap(rule, WithStaleness(atLevel))))))
+	bounded, err := withEncodedBounds(schema.Input(), s.paged(facts, atLevel))
+	if err != nil {
+		return err
+	}
+	m.facts = facts
+	guarded := withPayloadForms(guard.Wrap(rule, WithStaleness(bounded)))
+	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, guarded)))
 	m.connect = m.newConnect(
 		connect.WithSchema(schema),
 		withMaxBytes(m.maxBytes),

@@ -119,6 +119,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.body.open(s.cfg.Memory, c.Transfer, r)
 	defer c.Finish()
 	defer c.body.release()
+	defer c.page.release()
 	start := time.Now()
 	s.route(c, r)
 	s.countRefusal(c, start)
@@ -151,7 +152,7 @@ func (s *Server) route(c *exchange, r *http.Request) {
 		}
 	}
 	if m != nil {
-		c.call.Name, c.procedure = string(m.schema.Name()), m.procedure
+		c.call.Name, c.call.Facts, c.procedure = string(m.schema.Name()), m.facts.CallFacts, m.procedure
 		c.body.expect(m)
 		if m.hintsLeader {
 			leaderhint.Write(c.Header(), s.cfg.Leader())

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -125,6 +126,9 @@ func (s *Service) deadLetters(
 	})
 	task := propose.TaskOf(progress)
 	task.Id = id
+	if !guard.CallerOf(ctx).MayRead(selected.Tenant, access.All) {
+		task.SeenCount = task.DoneCount + progress.Refused // it also counts the dead letters in other queues
+	}
 	// A repeated request leaves the dead letters that are newer than its task, so their jobs are still blocked.
 	if blocked.Count > 0 && (!task.Finished || !slices.Equal(s.blockedByFilter(ctx, selected).JobIDs, blocked.JobIDs)) {
 		warnOfReleased(ctx, blocked)

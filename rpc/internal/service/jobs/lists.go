@@ -25,31 +25,10 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary || req.Search != ""}
 	search := query.Search{Text: req.Search, MayMatch: guard.CallerOf(ctx).SearchPermit(filter.Tenant)}
-	list := s.listJobs
 	if req.NewestFirst {
-		list = s.listNewestJobs
+		return s.listNewestJobs(ctx, filter, search, req.WithLastRun, paging)
 	}
-	// There is no token for the middle of a page, so one that is too large is read again with a lower limit.
-	for c, earlier := call.From(ctx), len(call.From(ctx).Warnings); ; c.Warnings = c.Warnings[:earlier] {
-		res, err := list(ctx, filter, search, req.WithLastRun, paging)
-		if paging.Limit = jobsThatFit(res.GetJobs()); paging.Limit == len(res.GetJobs()) {
-			return res, err
-		}
-	}
-}
-
-// jobsThatFit returns how many of the first jobs have at most limits.MaxPageStepBytes of steps, which one job cannot exceed.
-func jobsThatFit(jobs []*carillonv1.Job) int {
-	size := 0
-	for i, job := range jobs {
-		for _, step := range job.Steps {
-			size += step.SizeVT()
-		}
-		if size > limits.MaxPageStepBytes {
-			return i
-		}
-	}
-	return len(jobs)
+	return s.listJobs(ctx, filter, search, req.WithLastRun, paging)
 }
 
 func (s *Service) listJobs(

@@ -136,7 +136,11 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 		return nil, err
 	}
 	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
-	counts, err := s.counts.Page(ctx, s.Shards, page.After, page.Limit+1, mode, s.Clock.NowMS())
+	counted := page.Limit
+	if !guard.CallerOf(ctx).MayRead(access.Any, access.All) { // hidden queues must not end a small page
+		counted = limits.MaxPageSize
+	}
+	counts, err := s.counts.Page(ctx, s.Shards, page.After, counted+1, mode, s.Clock.NowMS())
 	if err != nil {
 		return nil, err
 	}
@@ -164,14 +168,17 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 	res := &carillonv1.ListQueuesResponse{Incomplete: req.AllStates && counts.Incomplete()}
 	last := ""
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
+		isVisible := guard.CallerOf(ctx).MayRead(access.Any, name)
 		switch {
 		case name <= page.After:
 			continue
-		case len(res.Queues) == page.Limit, counts.Until != "" && name > counts.Until:
+		case counts.Until != "" && name > counts.Until, isVisible && len(res.Queues) == page.Limit:
 			res.NextPageToken = page.Next(last)
 			return res, nil
-		case !guard.CallerOf(ctx).MayRead(access.Any, name):
-			last = name
+		case !isVisible:
+			if len(res.Queues) < page.Limit {
+				last = name
+			}
 			continue
 		}
 		queue := queues[name]

@@ -25,8 +25,9 @@ var importBans = []struct{ from, to, except string }{
 	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
 	{"{client,command,relay,notify}/... " + serverPackages, "internal/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
 	{"cli/internal/{cmd,flags,connection,output,exit}", serverPackages, ""},
-	{"node/{dispatch,expand,control}", "store", ""},
-	{"node/{route,peer,replica,dispatch,expand}", "node/control", ""},
+	{"node/{dispatch,expand,control} internal/control/...", "store", ""},
+	{"node/{route,peer,replica,dispatch,expand}", "internal/control/...", ""},
+	{"internal/control internal/control/placement", "go.etcd.io/etcd/...", ""},
 }
 
 // importLimits name all that some packages may import directly from a part of the module.
@@ -43,9 +44,9 @@ var importLimits = []struct{ from, within, only string }{
 
 // dependencyOwners name the packages that may import a third party.
 var dependencyOwners = map[string]string{
-	"go.etcd.io/etcd/client/pkg/...":          "node/control node/internal/datadir",
-	"go.etcd.io/etcd/{client/v3,server}/...":  "node/control",
-	"go.etcd.io/raft/...":                     "node/{replica,control}",
+	"go.etcd.io/etcd/client/pkg/...":          "internal/control/etcdplane node/internal/datadir",
+	"go.etcd.io/etcd/{client/v3,server}/...":  "internal/control/etcdplane",
+	"go.etcd.io/raft/...":                     "node/replica internal/control/etcdplane",
 	"github.com/cockroachdb/pebble/...":       "store",
 	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
@@ -242,6 +243,7 @@ func TestLayerViolationsAreReported(t *testing.T) {
 		{"cli/internal/jobs", "store", "importLimits does not allow it"},
 		{"fsm/internal/keys", "cron", "importLimits does not allow it"},
 		{"node/replica", "github.com/cockroachdb/pebble/v2", "it belongs to store"},
+		{"internal/control", "go.etcd.io/etcd/api/v3/mvccpb", "banned dependency: internal/control/placement -> internal/control -> go.etcd"},
 		{"internal/added", "fmt", "internal/added has no row"},
 		{"node", "fmt", "internal/removed, which matches no package"},
 	} {

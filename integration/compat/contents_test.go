@@ -40,7 +40,7 @@ var releasedRowKinds = map[int][]string{1: {
 	"qf", // fairness key of a create that got a tagged id; qo exists only during a requeue by filter
 }}
 
-// releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See node/control.
+// releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See internal/control/etcdplane.
 var releasedControlKeys = map[int][]string{
 	1: {"/cluster", "/map", "/s/", "/l/", "/n/", "/live/", "/alloc/node", "/settings/queue/", "/settings/tenant/", "/settings/pause/"},
 	2: {

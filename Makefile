@@ -220,11 +220,25 @@ test-ageing: ## Check that nothing keeps growing during a year on the virtual cl
 
 # These tags only add test files.
 TEST_TAGS = compat,upgrade,s3,deploy,netns,disks,nginx,kubernetes,databases,sdks,applications,examples,soak
-lint: ## Run gofmt, go vet, staticcheck and buf lint
+lint: lint-width ## Run lint-width, gofmt, go vet, staticcheck and buf lint
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo 'gofmt needed:'; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(FAST_GO) vet -tags $(TEST_TAGS) ./...
 	$(TOOL) staticcheck -tags $(TEST_TAGS) ./...
 	$(TOOL) buf lint
+
+# $(call sources,PATTERNS) is a command that lists the files that match, including those that are not committed yet.
+sources = git ls-files --cached --others --exclude-standard -- $(1)
+PRETTIER = xargs typescript/node_modules/.bin/prettier
+
+# ruff checks the width of Python. A tab counts as one column.
+.PHONY: lint-width lint-ts-format fmt-ts
+lint-width: ## Check that new source files have no line of more than 140 columns
+	@$(call sources,'*.go' '*.proto' '*.ts' '*.js' ':!*.pb.go' ':!*.connect.go') | LC_ALL=C.UTF-8 xargs grep -lE '.{141}' | \
+	  .ci/allow-old-files .ci/exempt/long-lines 863 'has a line of more than 140 columns'
+
+lint-ts-format: typescript/node_modules ## Check that new TypeScript files are formatted with Prettier
+	@$(call sources,'*.ts') | $(PRETTIER) --list-different --ignore-path /dev/null | \
+	  .ci/allow-old-files .prettierignore 92 'is not formatted: run make fmt-ts'
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
 	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/compat ../bench/sdk
@@ -234,7 +248,7 @@ lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdk
 	cd python && mypy --cache-dir /dev/null
 
 .PHONY: lint-js lint-deploy lint-ci vulncheck
-lint-js: build-example-node integration/console/node_modules ## Type-check and lint the TypeScript SDK, the Node example and the console's script
+lint-js: lint-ts-format build-example-node integration/console/node_modules ## Type-check and lint the TypeScript SDK, the Node example and the console's script
 	typescript/node_modules/.bin/eslint --max-warnings 0 --config typescript/eslint.config.js bench/sdk
 	cd typescript && npm run --silent lint
 	cd examples/node && npm run --silent lint
@@ -255,6 +269,9 @@ vulncheck: ## Look for known vulnerabilities in the Go code that the binary and 
 fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
 	$(TOOL) buf format -w --path proto/carillon
+
+fmt-ts: typescript/node_modules ## Format the TypeScript files, except for the old ones in .prettierignore
+	$(call sources,'*.ts') | $(PRETTIER) --write --log-level warn
 
 gen: ## Generate Go code and the OpenAPI document from the proto files
 	$(TOOL) buf generate --template buf.gen.yaml --path proto/carillon/v1 --path proto/carillon/cluster

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backend"
 	"github.com/carillon-scheduler/carillon/node/internal/archiver"
+	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
@@ -18,45 +20,57 @@ const (
 	lastFlushTimeout     = 3 * time.Second
 )
 
-// assembleArchive creates the archiver, if the node has an archive, and keeps the cluster aware of whether it should.
-func (n *Node) assembleArchive(s *services) error {
-	s.mayRetire, s.flushArchive = func(uint32) bool { return true }, func(context.Context) {}
+// archiveParts are the functions of the archiver that other parts call. They also work on a node without an archive.
+type archiveParts struct {
+	mayRetire func(parent uint32) bool
+	flush     func(context.Context)
+	status    func() *backend.ArchiveStatus
+}
+
+// withoutArchiver returns the parts for a node that archives nothing.
+func withoutArchiver(status func() *backend.ArchiveStatus) archiveParts {
+	return archiveParts{mayRetire: func(uint32) bool { return true }, flush: func(context.Context) {}, status: status}
+}
+
+// newArchive creates the archiver, if the node has an archive, and keeps the cluster aware of whether it should.
+func (n *Node) newArchive(c *core, r routingParts, disk func() diskspace.Status) (archiveParts, error) {
 	cfg := n.cfg.Archive.withDefaults()
 	remember := func(location string) {
-		s.writeOnce("record of the archive", func(ctx context.Context) error { return recovery.SetArchiving(ctx, s.records, location) })
+		c.writeOnce("record of the archive", func(ctx context.Context) error { return recovery.SetArchiving(ctx, c.records, location) })
 	}
 	switch {
 	case cfg.Off:
 		remember("")
-		return nil
+		return withoutArchiver(nil), nil
 	case cfg.To == "":
-		r := &archiver.Reminder{Node: n.cfg.Name, Records: s.records, Alarms: s.alarms}
-		s.status.Archive, s.loops, s.collectors = r.Status, append(s.loops, namedLoop{"archive reminder", r.Run}), append(s.collectors, r)
-		return nil
+		reminder := &archiver.Reminder{Node: n.cfg.Name, Records: c.records, Alarms: c.alarms}
+		c.addLoop("archive reminder", reminder.Run)
+		c.addMetrics(reminder)
+		return withoutArchiver(reminder.Status), nil
 	}
 	location, err := cfg.location(nil)
 	if err != nil {
-		return fmt.Errorf("archive-to: %w", err)
+		return archiveParts{}, fmt.Errorf("archive-to: %w", err)
 	}
 	remember(location.String())
 	keys, err := cfg.keys()
 	if err != nil {
-		return fmt.Errorf("archive-recipient: %w", err)
+		return archiveParts{}, fmt.Errorf("archive-recipient: %w", err)
 	}
 	a, err := archiver.New(archiver.Config{
 		OpenLocation: cfg.location, Keys: keys, Every: cfg.Every, BaseEvery: cfg.BaseEvery, Retention: cfg.Retention,
 		Node: n.cfg.Name, ClusterID: n.dir.Ident().ClusterID, Version: Version, Clustered: n.cfg.clustered(),
 		IsClockVirtual: !n.cfg.VirtualClock.IsZero(),
-		Local:          n.local, Plane: s.plane.(archiver.Plane), Peers: n.peers, Gossip: s.gossip, Alarms: s.alarms, Logger: n.logger,
-		IsController: func() bool { return !n.cfg.clustered() || s.controller.Active() },
-		IsDiskLow:    func() bool { return s.disk().BelowReserve },
+		Local:          n.local, Plane: c.plane.(archiver.Plane), Peers: n.peers, Gossip: r.gossip, Alarms: c.alarms, Logger: n.logger,
+		IsController: n.isController(r),
+		IsDiskLow:    func() bool { return disk().BelowReserve },
 	})
 	if err != nil {
-		return fmt.Errorf("archive-to: %w", err)
+		return archiveParts{}, fmt.Errorf("archive-to: %w", err)
 	}
-	s.mayRetire, s.flushArchive, s.status.Archive = a.MayRetire, a.Flush, a.Status
-	s.loops, s.collectors = append(s.loops, namedLoop{"archive", a.Run}), append(s.collectors, a.Collectors()...)
-	return nil
+	c.addLoop("archive", a.Run)
+	c.addMetrics(a.Collectors()...)
+	return archiveParts{mayRetire: a.MayRetire, flush: a.Flush, status: a.Status}, nil
 }
 
 // latestMS returns the time that 'backup restore --at latest' would choose. It needs no key.
@@ -85,6 +99,6 @@ func (n *Node) flushArchive(timeout time.Duration) {
 	if s := n.live.Load(); s != nil && n.reopening.Err() == nil { // a failover ends the history
 		ctx, cancel := context.WithTimeout(n.work.Context(), min(timeout, n.cfg.ShutdownTimeout/5))
 		defer cancel()
-		s.flushArchive(ctx)
+		s.archive.flush(ctx)
 	}
 }

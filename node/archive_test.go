@@ -336,7 +336,7 @@ func TestAParentRetiresOnlyAfterItsSealIsArchived(t *testing.T) {
 	s := n.awaitPhase(backend.SplitDone)
 	n.createJobs("child")
 	childMS := n.local.Clock.Now()
-	if _, exists := n.local.Host.StatusOf(1); !exists || n.mayRetire(1) {
+	if _, exists := n.local.Host.StatusOf(1); !exists || n.archive.mayRetire(1) {
 		t.Fatal("the parent is not kept for the archive")
 	}
 	mount()

@@ -4,22 +4,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// assembleAudit connects the API to the audit log.
-func (n *Node) assembleAudit(s *services, options *rpc.Options) {
+func (n *Node) newAuditLog(c *core, r routingParts, m maintenanceParts) *audit.Log {
 	cfg := audit.Config{
-		Shards: s.gateway, HasLeader: s.leaders.Known, Forming: s.levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
-		Isolated: s.isolation.Active,
+		Shards: r.gateway, HasLeader: r.leaders.Known, Forming: m.levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
+		Isolated: r.isolation.Active,
 	}
 	if !n.cfg.InMemory {
 		cfg.Dir = n.cfg.DataDir
 	}
 	log := audit.New(cfg)
-	options.Audit, options.AuditReader = log, audit.Reader{Shards: s.gateway}
-	s.loops = append(s.loops, namedLoop{"audit log", log.Run})
-	s.collectors = append(s.collectors, auditCollectors(log)...)
+	c.addLoop("audit log", log.Run)
+	c.addMetrics(auditCollectors(log)...)
+	return log
 }
 
 func auditCollectors(log *audit.Log) []prometheus.Collector {

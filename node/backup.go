@@ -11,33 +11,33 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/export"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// assembleBackup lets the API and other nodes export the cluster's data.
-func (n *Node) assembleBackup(s *services, options *rpc.Options) {
+// newBackupSource lets the API and other nodes export the cluster's data.
+func (n *Node) newBackupSource(c *core, r routingParts, m maintenanceParts) *export.Source {
 	source := &export.Source{
 		ClusterID: n.dir.Ident().ClusterID, Version: Version, Snapshots: &export.Snapshots{Local: n.local},
-		Control: &export.Control{Plane: s.plane.(recovery.Reader)}, History: &export.History{Records: s.records, Now: n.local.Clock.Now},
-		Peers: export.Peers{Addr: n.peers.Addr, HTTP: n.peers.Client}, Readers: s.gateway.ReadersOf,
-		Hold: export.NewHolder(split.NewHold(s.records)),
+		Control: &export.Control{Plane: c.plane.(recovery.Reader)}, History: &export.History{Records: c.records, Now: n.local.Clock.Now},
+		Peers: export.Peers{Addr: n.peers.Addr, HTTP: n.peers.Client}, Readers: r.gateway.ReadersOf,
+		Hold: export.NewHolder(split.NewHold(c.records)),
 	}
 	if n.cfg.clustered() {
 		n.network.Mount(source.Snapshots.Handler())
 	}
-	options.Backups = source
-	s.writeOnce("record of encryption", func(ctx context.Context) error {
-		for !s.levels.Reached(recovery.ClusterSettingsLevel) {
+	c.writeOnce("record of encryption", func(ctx context.Context) error {
+		for !m.levels.Reached(recovery.ClusterSettingsLevel) {
 			if err := loop.Sleep(ctx, time.Second); err != nil {
 				return err
 			}
 		}
-		return recovery.NoteEncryption(ctx, s.records, n.keys.Enabled())
+		return recovery.NoteEncryption(ctx, c.records, n.keys.Enabled())
 	})
-	s.loops = append(s.loops, namedLoop{"backup snapshots", source.Snapshots.Run}, namedLoop{"backup history", source.History.Run})
-	s.collectors = append(s.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	c.addLoop("backup snapshots", source.Snapshots.Run)
+	c.addLoop("backup history", source.History.Run)
+	c.addMetrics(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "carillon_backup_last_success_timestamp_seconds", Help: "Recovery point of the cluster's newest complete backup, or 0 if there is none.",
 	}, func() float64 { return float64(source.LastMS()) / 1000 }))
+	return source
 }
 
 // foundingRecordTimeout limits how long recordNewCluster delays a start.
@@ -52,18 +52,6 @@ func (n *Node) recordNewCluster(ctx context.Context, s *services) {
 	ctx, cancel := context.WithTimeout(ctx, foundingRecordTimeout)
 	defer cancel()
 	if stores, err := s.plane.Stores(ctx); err == nil && control.CommonLevel(stores) >= recovery.ClusterSettingsLevel {
-		_ = recovery.NoteEncryption(ctx, s.records, n.keys.Enabled()) // assembleBackup's loop repeats it
+		_ = recovery.NoteEncryption(ctx, s.records, n.keys.Enabled()) // newBackupSource's loop repeats it
 	}
-}
-
-// writeOnce repeats a write to the control plane in the background until it succeeds. An outage there has its own alarm.
-func (s *services) writeOnce(name string, write func(context.Context) error) {
-	s.loops = append(s.loops, namedLoop{name, func(ctx context.Context) error {
-		for write(ctx) != nil {
-			if loop.Sleep(ctx, time.Second) != nil {
-				break
-			}
-		}
-		return nil
-	}})
 }

@@ -7,31 +7,33 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/connectors"
+	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// assembleConnectors creates the supervisor of Config.Connectors, and lets the API identify them.
-func (n *Node) assembleConnectors(s *services, options *rpc.Options) {
+// newConnectors creates the supervisor of Config.Connectors, or returns nil if there are none. newAPI registers its goroutine.
+func (n *Node) newConnectors(c *core, r routingParts, readiness *observe.Readiness, regions *standby.Reporter) *connectors.Supervisor {
 	if len(n.cfg.Connectors) == 0 {
-		return
+		return nil
 	}
 	locality := n.cfg.locality()
-	inQuarantine := func(r replica.Status) bool { return fsm.InQuarantine(store.NewReader(n.local.Engine, r.Shard)) }
-	s.connectors = connectors.New(connectors.Config{
+	inQuarantine := func(status replica.Status) bool {
+		return fsm.InQuarantine(store.NewReader(n.local.Engine, status.Shard))
+	}
+	supervisor := connectors.New(connectors.Config{
 		Definitions: n.cfg.Connectors, Node: n.cfg.Name, Store: n.local.Store, ConsoleURL: n.consoleURL(),
-		Ready: func() bool { return !s.isolation.Active() && len(s.readiness.AnyShardReasons()) == 0 },
+		Ready: func() bool { return !r.isolation.Active() && len(readiness.AnyShardReasons()) == 0 },
 		Suspended: func() bool {
-			return !s.regions.Copier.Regions().IsHome(locality) || slices.ContainsFunc(n.local.Host.Status(), inQuarantine)
+			return !regions.Copier.Regions().IsHome(locality) || slices.ContainsFunc(n.local.Host.Status(), inQuarantine)
 		},
-		Broadcast:    func(payload []byte) { s.gossip.Broadcast(cluster.KindConnector, payload) },
-		DrainTimeout: n.cfg.ShutdownTimeout / 3, Alarms: s.alarms, NowMS: n.local.Clock.Now, Logger: n.logger,
+		Broadcast:    func(payload []byte) { r.gossip.Broadcast(cluster.KindConnector, payload) },
+		DrainTimeout: n.cfg.ShutdownTimeout / 3, Alarms: c.alarms, NowMS: n.local.Clock.Now, Logger: n.logger,
 	})
-	options.Authenticator = connectors.Authenticator{Authenticator: options.Authenticator}
-	s.gossip.Subscribe(cluster.KindConnector, s.connectors.Receive)
-	s.status.Connectors, s.collectors = s.connectors.Status, append(s.collectors, s.connectors)
-	s.loops = append(s.loops, namedLoop{"connectors", func(ctx context.Context) error { return s.connectors.Run(ctx, s.api) }})
+	r.gossip.Subscribe(cluster.KindConnector, supervisor.Receive)
+	c.addMetrics(supervisor)
+	return supervisor
 }
 
 // afterConnectors returns a context that ends when ctx has ended and the connectors have drained, for which they need the API.

@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/diskstall"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
+	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -25,32 +26,33 @@ func (c *Config) validateDiskReserve() error {
 	return nil
 }
 
-// assembleDiskWatcher connects the free space of the data directory to admission control, alarms and metrics.
-func (n *Node) assembleDiskWatcher(s *services) {
+// newDiskWatcher connects the free space of the data directory to admission control, alarms and metrics. It returns a function that
+// reports the latest measurement.
+func (n *Node) newDiskWatcher(c *core, r routingParts, m maintenanceParts, host *replica.Host) func() diskspace.Status {
 	if n.cfg.InMemory {
-		s.disk = func() diskspace.Status { return diskspace.Status{} }
-		return
+		return func() diskspace.Status { return diskspace.Status{} }
 	}
 	space := func() (free, total uint64, err error) { return store.DiskSpace(n.cfg.DataDir) }
 	watcher := diskspace.NewWatcher(diskspace.Config{
 		Dir: n.cfg.DataDir, Space: space, ReserveBytes: n.cfg.DiskReserveBytes,
-		Changed: s.admission.SetBelowReserve, Alarms: s.alarms, Logger: n.logger,
+		Changed: m.admission.SetBelowReserve, Alarms: c.alarms, Logger: n.logger,
 	}, time.Now())
-	s.disk = watcher.Status
 	reclaimer := &diskspace.Reclaimer{Status: watcher.Status, Reclaim: n.local.Engine.Reclaim, Logger: n.logger}
-	s.loops = append(s.loops, namedLoop{"disk space", watcher.Run}, namedLoop{"reclaim disk space", reclaimer.Run})
-	s.collectors = append(s.collectors, &observe.DiskCollector{Watcher: watcher, Stalls: n.assembleStallDetector(s)})
+	c.addLoop("disk space", watcher.Run)
+	c.addLoop("reclaim disk space", reclaimer.Run)
+	c.addMetrics(&observe.DiskCollector{Watcher: watcher, Stalls: n.newStallDetector(c, r, host)})
+	return watcher.Status
 }
 
-// assembleStallDetector reports the stalls of the data directory's disk to the alarms and the cluster.
-func (n *Node) assembleStallDetector(s *services) *diskstall.Detector {
+// newStallDetector reports the stalls of the data directory's disk to the alarms and the cluster.
+func (n *Node) newStallDetector(c *core, r routingParts, host *replica.Host) *diskstall.Detector {
 	probe := n.dir.Probe()
 	detector := &diskstall.Detector{
-		Dir: n.cfg.DataDir, Probe: probe.Write, SyncAge: n.local.Host.SyncAge, Changed: s.stalls.SetOwn, Alarms: s.alarms, Logger: n.logger,
+		Dir: n.cfg.DataDir, Probe: probe.Write, SyncAge: host.SyncAge, Changed: r.stalls.SetOwn, Alarms: c.alarms, Logger: n.logger,
 	}
-	s.loops = append(s.loops, namedLoop{"disk stalls", func(ctx context.Context) error {
+	c.addLoop("disk stalls", func(ctx context.Context) error {
 		defer probe.Close()
 		return detector.Run(ctx)
-	}})
+	})
 	return detector
 }

@@ -77,12 +77,6 @@ func (s *services) health(ctx context.Context) (h failover.Health) {
 	return h
 }
 
-// assembleFailover connects the API of a serving node to its failovers.
-func (n *Node) assembleFailover(options *rpc.Options) {
-	epoch := n.failover.participant.Last().Epoch
-	options.Failover, options.FailoverEpoch = n.failover.operator, func() uint64 { return epoch }
-}
-
 // offerFailover serves the FailOver call on a node that is starting or fenced, with the access records in its copy of the control
 // plane. The caller must call stop before the services run.
 func (n *Node) offerFailover(ctx context.Context) (stop func(), err error) {

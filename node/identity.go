@@ -11,7 +11,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // signingKeyPurpose selects the keys that wrap the signing key. It is part of the stored format.
@@ -96,25 +95,21 @@ func (n *Node) wrappingKeys() (current, former [][]byte, err error) {
 	return current, former, err
 }
 
-// assembleIdentity connects the API to the access records.
-func (n *Node) assembleIdentity(s *services, options *rpc.Options) {
+// newAuthenticator identifies callers by the access records, and keeps those up to date.
+func (n *Node) newAuthenticator(c *core) *identity.Authenticator {
 	parts := &n.identity
-	authenticator := &identity.Authenticator{Store: parts.store, Admin: parts.admin, Providers: parts.providers}
-	options.Access = authenticator // unlike the store alone, it knows the issuers
-	options.Authenticator = rollbackSafe{Authenticator: authenticator, raised: s.levels.Raised}
-	s.authenticator = options.Authenticator
-	monitor := &identity.Monitor{Store: parts.store, Providers: parts.providers, Alarms: s.alarms}
-	s.collectors = append(s.collectors, monitor)
-	s.loops = append(s.loops,
-		namedLoop{"access alarms", monitor.Run},
-		namedLoop{"access records", parts.store.Run},
-		namedLoop{"admin token", func(ctx context.Context) error { return parts.admin.Run(ctx, n.logger) }})
+	monitor := &identity.Monitor{Store: parts.store, Providers: parts.providers, Alarms: c.alarms}
+	c.addMetrics(monitor)
+	c.addLoop("access alarms", monitor.Run)
+	c.addLoop("access records", parts.store.Run)
+	c.addLoop("admin token", func(ctx context.Context) error { return parts.admin.Run(ctx, n.logger) })
 	for _, provider := range parts.providers {
-		s.loops = append(s.loops, namedLoop{"OIDC keys", provider.Run})
+		c.addLoop("OIDC keys", provider.Run)
 	}
 	if !parts.store.IsOpen() {
-		s.loops = append(s.loops, namedLoop{"current access records", n.finishOpeningIdentity})
+		c.addLoop("current access records", n.finishOpeningIdentity)
 	}
+	return &identity.Authenticator{Store: parts.store, Admin: parts.admin, Providers: parts.providers}
 }
 
 // finishOpeningIdentity replaces the copied access records of a node that started without the home. The node is isolated until then,

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/throughput"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
@@ -16,11 +17,15 @@ import (
 
 // shardListener passes the events of the shards that this node leads to the services. It runs on the replica loop and must not block.
 type shardListener struct {
-	*services
-	logger *slog.Logger
+	*core
+	routingParts
+	maintenanceParts
+	expander *expand.Expander
+	activity *throughput.History
+	logger   *slog.Logger
 }
 
-func (l shardListener) OnEstablished(shard uint32, term uint64) {
+func (l *shardListener) OnEstablished(shard uint32, term uint64) {
 	l.logger.Debug("shard established", "shard", shard, "epoch", term)
 	// After an I/O error this finds no quarantine. The dispatcher then meets the error too, and stops the node.
 	if fsm.InQuarantine(store.NewReader(l.local.Engine, shard)) {
@@ -38,13 +43,13 @@ func (l shardListener) OnEstablished(shard uint32, term uint64) {
 }
 
 // startFiring makes the parts that act on a shard's jobs load its rows.
-func (l shardListener) startFiring(shard uint32, term uint64) {
+func (l *shardListener) startFiring(shard uint32, term uint64) {
 	l.local.Dispatcher.Takeover(shard, term)
 	l.expander.Takeover(shard)
 	l.tasks.Scan(shard)
 }
 
-func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
+func (l *shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 	switch {
 	case !l.local.Quarantine.Has(shard):
 		l.local.Dispatcher.Applied(shard, effects)
@@ -67,12 +72,12 @@ func (l shardListener) OnApplied(shard uint32, effects *fsm.Effects) {
 	}
 	l.metrics.Applied(effects)
 	if len(effects.Activities) > 0 {
-		l.status.History.Record(l.local.Clock.Now(), effects.Activities)
+		l.activity.Record(l.local.Clock.Now(), effects.Activities)
 	}
 	l.clock.EntryApplied()
 }
 
-func (l shardListener) OnStepDown(shard uint32) {
+func (l *shardListener) OnStepDown(shard uint32) {
 	if fsm.SealOf(store.NewReader(l.local.Engine, shard)) == nil {
 		l.logger.Warn("shard no longer led here", "shard", shard)
 	}

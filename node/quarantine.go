@@ -11,22 +11,17 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// assembleQuarantine creates the parts that keep restored shards idle and release them.
-func (n *Node) assembleQuarantine(s *services, options *rpc.Options) {
-	gate := quarantine.NewGate(s.alarms)
-	n.local.Quarantine = gate
+// newQuarantine creates the parts that keep restored shards idle and release them.
+func (n *Node) newQuarantine(c *core) *quarantine.Gate {
+	gate := quarantine.NewGate(c.alarms)
 	releaser := &quarantine.Releaser{Gate: gate, Local: n.local, Calendar: n.zones.Calendar(), Logger: n.logger}
-	s.loops = append(s.loops, namedLoop{"release from quarantine", releaser.Run})
-	if n.cfg.clustered() {
-		awaited := &quarantine.Awaited{Records: s.records, Alarms: s.alarms}
-		options.AwaitedNodes, s.loops = awaited.Problem, append(s.loops, namedLoop{"awaited nodes", awaited.Run})
-	}
-	s.collectors = append(s.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	c.addLoop("release from quarantine", releaser.Run)
+	c.addMetrics(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "carillon_quarantined_shards", Help: "Shards led by this node that were restored from a backup and have not been released.",
 	}, func() float64 { return float64(len(gate.Shards())) }))
+	return gate
 }
 
 // quarantinePlanner hides the entries of quarantined shards from the dispatcher, which would try to lease the jobs that they create.

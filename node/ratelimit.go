@@ -7,19 +7,16 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/access"
 	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// assembleRateLimits connects the API to the rate limits.
-func (n *Node) assembleRateLimits(s *services, options *rpc.Options) error {
+func (n *Node) newRateLimiter(c *core) (*ratelimit.Limiter, error) {
 	limiter, err := ratelimit.New(n.cfg.Security.rateLimits())
 	if err != nil {
-		return err
+		return nil, err
 	}
-	options.Limiter = limiter
-	s.loops = append(s.loops, namedLoop{"burst alarms", func(ctx context.Context) error { return limiter.Run(ctx, s.alarms) }})
-	s.collectors = append(s.collectors, rateLimitCounters(limiter)...)
-	return nil
+	c.addLoop("burst alarms", func(ctx context.Context) error { return limiter.Run(ctx, c.alarms) })
+	c.addMetrics(rateLimitCounters(limiter)...)
+	return limiter, nil
 }
 
 // rateLimitCounters returns the limiter's metrics. Their labels are fixed, and name no caller or tenant.

@@ -8,64 +8,21 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/carillon-scheduler/carillon/internal/console"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
-	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/web"
 )
 
 // serve starts the services and opens the API to callers.
 func (n *Node) serve(serving context.Context, s *services) {
-	monitor := &observe.Monitor{
-		Local: n.local, Plane: s.plane, Peers: n.peers, Placement: s.placement, Expander: s.expander, Alarms: s.alarms,
-		ClockStepLimit: n.cfg.ClockStepLimit, Clustered: n.cfg.clustered(), ConfiguredPeers: len(n.cfg.Peers),
-		ControlMembers: n.member.LocalMembers, Isolated: s.isolation.Active,
-	}
-	for _, part := range append([]namedLoop{
-		{"replicas", n.runReplicas},
-		{"read-ahead", s.ahead.Run},
-		{"leader leases", s.leases.Run},
-		{"dispatcher", n.local.Dispatcher.RunLoader},
-		{"expander", s.expander.Run},
-		{"poller", s.gateway.Poller.Run},
-		{"gossip", s.gossip.Run},
-		{"settings", s.settings.Run},
-		{"permits", s.permits.Run},
-		{"tasks", s.tasks.Run},
-		{"tenant deletion", s.tenants.Run},
-		{"task figures", s.figures.Run},
-		{"housekeeping", s.housekeeper.Run},
-		{"deleted settings", s.tombstones.Run},
-		{"level", s.levels.Run},
-		{"tenant usage", s.admission.CountUsage},
-		{"replica checks", s.checker.Run},
-		{"verification", s.verifier.Run},
-		{"control plane monitor", monitor.WatchControlPlane},
-		{"alarms", monitor.Run},
-		{"corrupt rows", n.local.CorruptRows.Run},
-		{"time zone data", func(ctx context.Context) error { return n.zones.Watch(ctx, n.local.Clock.Now, s.status.AskPeers) }},
-	}, s.loops...) {
+	for _, part := range s.loops {
 		n.work.Start(part.name, part.run)
 	}
 	n.live.Store(s)
-	collectors := append(s.collectors, &observe.Collector{
-		Local: n.local, Plane: s.plane, Expander: s.expander, Admission: s.admission, Status: s.status, Verifier: s.verifier,
-		Zones: n.zones, Alarms: s.alarms,
-	})
-	if dropped := n.cfg.DroppedLogLines; dropped != nil {
-		collectors = append(collectors, prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "carillon_log_dropped_total", Help: "Lines of the node's own log that were dropped because they could not be written in time.",
-		}, func() float64 { return float64(dropped()) }))
-	}
 	if n.cfg.clustered() {
 		n.servePeers(s)
-		collectors = append(collectors, &observe.ClusterCollector{
-			Local: n.local, Peers: n.peers, Network: n.network, Gateway: s.gateway, Status: s.status, Watchdog: s.watchdog,
-		})
 	}
 	// Long polls end at once, so that the calls in progress can finish in time.
 	context.AfterFunc(serving, n.local.Dispatcher.Stop)
@@ -75,7 +32,6 @@ func (n *Node) serve(serving context.Context, s *services) {
 	if n.cfg.virtual() {
 		note = "the clock is virtual: nothing falls due by itself"
 	}
-	s.metricsPage = web.Metrics(s.metrics.Registry(collectors...))
 	site := console.New(console.Config{
 		API: s.api, Access: s.authenticator, ClusterID: n.dir.Ident().ClusterID, Version: Version, Logger: n.logger,
 		URL: n.cfg.Security.publicConsole(), SignIn: n.identity.signIn,
@@ -109,17 +65,6 @@ func (n *Node) servePeers(s *services) {
 		return n.disk.SaveHistories(ctx, n.local.Engine, n.terminator.StorageFailed)
 	})
 	n.work.Start("data directory "+n.dir.String(), func(ctx context.Context) error { return n.disk.WatchForeignPeers(ctx, s.alarms) })
-}
-
-// runReplicas runs the replica loop until ctx ends. Any error of the loop means that the store cannot be trusted.
-func (n *Node) runReplicas(ctx context.Context) error {
-	err := n.local.Host.Run(ctx)
-	if refusal := n.disk.RefuseIfRolledBack(err); refusal != nil {
-		n.disk.Refuse(refusal)
-	} else if err != nil {
-		n.terminator.StorageFailed(err)
-	}
-	return nil
 }
 
 // announce calls Config.Ready and writes the address file once the node is ready.

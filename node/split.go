@@ -2,40 +2,37 @@ package node
 
 import (
 	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
+	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/internal/splitter"
-	"github.com/carillon-scheduler/carillon/node/replica"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
-// assembleSplits creates the parts that plan, coordinate and follow shard splits.
-func (n *Node) assembleSplits(s *services, options *rpc.Options) {
-	reporter := &splitter.Reporter{Local: n.local, Peers: n.peers, Disk: s.disk, Verification: s.verifier.Verification}
+// newSplits creates the parts that plan, coordinate and follow shard splits.
+func (n *Node) newSplits(
+	c *core, r routingParts, verifier *admin.Verifier, disk func() diskspace.Status, archive archiveParts,
+) *splitter.Service {
+	reporter := &splitter.Reporter{Local: n.local, Peers: n.peers, Disk: disk, Verification: verifier.Verification}
 	if n.cfg.clustered() {
 		n.network.Mount(reporter.Handler())
 	}
-	observer := &splitter.Observer{Plane: s.plane.(splitter.Plane), Reporter: reporter, Logger: n.logger}
+	observer := &splitter.Observer{Plane: c.plane.(splitter.Plane), Reporter: reporter, Logger: n.logger}
 	auto := &splitter.AutoStore{Plane: observer.Plane, Engine: n.local.Engine}
-	follower := splitter.NewFollower(observer, auto, s.maps, s.placement, s.alarms, s.mayRetire)
+	follower := splitter.NewFollower(observer, auto, r.maps, r.placement, c.alarms, archive.mayRetire)
 	driver := &splitter.Driver{
-		Observer: observer, Follower: follower, Local: n.local, Proposer: s.gateway, Hold: split.NewHold(s.records), Logger: n.logger,
-		IsController: func() bool { return !n.cfg.clustered() || s.controller.Active() },
+		Observer: observer, Follower: follower, Local: n.local, Proposer: r.gateway, Hold: split.NewHold(c.records), Logger: n.logger,
+		IsController: n.isController(r),
 	}
 	starter := &splitter.Starter{
-		Observer: observer, Follower: follower, Auto: auto, Viewer: s.gateway, IsController: driver.IsController, Logger: n.logger,
+		Observer: observer, Follower: follower, Auto: auto, Viewer: r.gateway, IsController: driver.IsController, Logger: n.logger,
 	}
 	for _, p := range n.cfg.Peers {
 		starter.Peers = append(starter.Peers, p.Name)
 	}
-	s.checker.CopyChecked = n.local.Host.CopyChecked
-	s.splits = &splitter.Service{Observer: observer, Viewer: s.gateway, Follower: follower, Auto: auto}
-	options.Splitter = s.splits
-	s.collectors = append(s.collectors, &observe.SplitCollector{Map: n.local.Map, Last: s.splits.Last, LastAuto: s.splits.LastAutoSplit})
-	s.loops = append(s.loops, namedLoop{"split record", follower.Run}, namedLoop{"split coordinator", driver.Run},
-		namedLoop{"automatic splits", starter.Run})
-}
-
-// sealed runs on the replica loop before the first event of the children, so that no part meets a shard that its map lacks.
-func (s *services) sealed(parent uint32, status replica.SplitStatus) {
-	s.maps.Sealed(split.Of(parent, status))
+	service := &splitter.Service{Observer: observer, Viewer: r.gateway, Follower: follower, Auto: auto}
+	c.addMetrics(&observe.SplitCollector{Map: n.local.Map, Last: service.Last, LastAuto: service.LastAutoSplit})
+	c.addLoop("split record", follower.Run)
+	c.addLoop("split coordinator", driver.Run)
+	c.addLoop("automatic splits", starter.Run)
+	return service
 }

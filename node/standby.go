@@ -6,42 +6,42 @@ import (
 	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/standby"
-	"github.com/carillon-scheduler/carillon/rpc"
+	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// assembleStandby creates the parts that follow the regions, copy the control plane and report the standbys' lag.
-func (n *Node) assembleStandby(s *services, options *rpc.Options) {
+// newRegionReporter creates the parts that follow the regions, copy the control plane and report the standbys' lag.
+func (n *Node) newRegionReporter(c *core, r routingParts, host *replica.Host) *standby.Reporter {
 	local, region := n.local, n.cfg.locality().Region
-	tracker := standby.NewTracker(local.Host, local.Map, local.Clock, n.controlCopy)
+	tracker := standby.NewTracker(host, local.Map, local.Clock, n.controlCopy)
 	local.CoveredMS = tracker.CoveredMS
 	copier := standby.NewCopier(standby.CopierConfig{
 		Engine: local.Engine, Saved: n.controlCopy, NowMS: local.Clock.Now, Covered: tracker.Covered,
 		Fatal: n.terminator.StorageFailed, Logger: n.logger,
-		Changed: func(r control.Regions) {
-			n.peers.SetRegions(r, region)
-			tracker.SetActive(r.MayLackHome(region))
+		Changed: func(regions control.Regions) {
+			n.peers.SetRegions(regions, region)
+			tracker.SetActive(regions.MayLackHome(region))
 		},
 	})
-	s.regions = &standby.Reporter{
+	reporter := &standby.Reporter{
 		Store: local.Store, Region: region, Copier: copier, Tracker: tracker, Shards: local.Map,
-		Stores: n.peers.Records, Isolated: s.isolation.Active, NowMS: local.Clock.Now,
+		Stores: n.peers.Records, Isolated: r.isolation.Active, NowMS: local.Clock.Now,
 	}
-	monitor := &standby.Monitor{Reporter: s.regions, Alarms: s.alarms}
-	options.Regions, s.collectors = s.regions, append(s.collectors, monitor)
-	etcd, ok := s.plane.(*control.Etcd)
+	monitor := &standby.Monitor{Reporter: reporter, Alarms: c.alarms}
+	c.addMetrics(monitor)
+	etcd, ok := c.plane.(*control.Etcd)
 	if !ok {
-		return // a node in memory has no store to keep a copy in
+		return reporter // a node in memory has no store to keep a copy in
 	}
-	s.loops = append(s.loops, namedLoop{"copy of the control plane", func(ctx context.Context) error { return copier.Run(ctx, etcd) }})
+	c.addLoop("copy of the control plane", func(ctx context.Context) error { return copier.Run(ctx, etcd) })
 	if !n.cfg.clustered() {
-		return
+		return reporter
 	}
 	if n.controlCopy != nil {
-		s.placement.Remember(n.controlCopy.Map.Shards)
+		r.placement.Remember(n.controlCopy.Map.Shards)
 	}
-	s.gossip.Subscribe(cluster.KindCovered, s.regions.Receive)
-	s.loops = append(s.loops,
-		namedLoop{"regions", func(ctx context.Context) error { return etcd.WatchRegions(ctx, copier.Learn) }},
-		namedLoop{"standby lag", func(ctx context.Context) error { return tracker.Run(ctx, func() { s.regions.Broadcast(s.gossip) }) }},
-		namedLoop{"standby alarm", monitor.Run})
+	r.gossip.Subscribe(cluster.KindCovered, reporter.Receive)
+	c.addLoop("regions", func(ctx context.Context) error { return etcd.WatchRegions(ctx, copier.Learn) })
+	c.addLoop("standby lag", func(ctx context.Context) error { return tracker.Run(ctx, func() { reporter.Broadcast(r.gossip) }) })
+	c.addLoop("standby alarm", monitor.Run)
+	return reporter
 }

@@ -158,7 +158,6 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 		return nil, err
 	}
 	n.recordNewCluster(ctx, s)
-	n.tls.observe(s)
 	return s, nil
 }
 

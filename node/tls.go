@@ -29,19 +29,19 @@ func (n *Node) loadTLS() (err error) {
 	return err
 }
 
-// observe adds the certificate's metric and alarm to s.
-func (t apiTLS) observe(s *services) {
+// observe adds the certificate's metric and alarm to c.
+func (t apiTLS) observe(c *core) {
 	if !t.enabled() {
 		return
 	}
-	s.collectors = append(s.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+	c.addMetrics(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "carillon_tls_certificate_expiry_timestamp_seconds", Help: "When the certificate that callers see expires, in Unix time.",
 	}, func() float64 { return float64(t.certificates.Leaf().NotAfter.Unix()) }))
-	s.loops = append(s.loops, namedLoop{"certificate alarm", func(ctx context.Context) error {
+	c.addLoop("certificate alarm", func(ctx context.Context) error {
 		for running := true; running; running = loop.NextTick(ctx, certificateCheckEvery) {
 			problem := t.certificates.Problem(time.Now())
-			s.alarms.Set("tls-certificate", problem != "", problem)
+			c.alarms.Set("tls-certificate", problem != "", problem)
 		}
 		return nil
-	}})
+	})
 }

@@ -1,0 +1,127 @@
+package node
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/jobid"
+	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/internal/admin"
+	"github.com/carillon-scheduler/carillon/node/internal/audit"
+	"github.com/carillon-scheduler/carillon/node/internal/connectors"
+	"github.com/carillon-scheduler/carillon/node/internal/consumers"
+	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
+	"github.com/carillon-scheduler/carillon/node/internal/region"
+	"github.com/carillon-scheduler/carillon/node/internal/repair"
+	"github.com/carillon-scheduler/carillon/node/internal/web"
+	"github.com/carillon-scheduler/carillon/rpc"
+)
+
+// apiParts are what the node's HTTP server serves.
+type apiParts struct {
+	api         http.Handler
+	metricsPage http.Handler
+	// authenticator identifies the console's users.
+	authenticator access.Authenticator
+}
+
+// apiBackend combines the parts that implement rpc.Backend.
+type apiBackend struct {
+	shard.Mapper
+	shard.Proposer
+	shard.Viewer
+	backend.Poller
+	backend.Admitter
+	backend.QueueStore
+	backend.PauseStore
+	backend.TenantStore
+	backend.TaskRunner
+	backend.Operator
+	backend.Verifier
+	backend.StatusReporter
+	backend.Timekeeper
+}
+
+// newAPI is the last constructor, because the metrics page shows the collectors that are registered by then. It also sets n.publicAPI.
+func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts) (apiParts, error) {
+	limiter, err := n.newRateLimiter(c)
+	if err != nil {
+		return apiParts{}, err
+	}
+	identities := n.newAuthenticator(c)
+	authenticator := rollbackSafe{Authenticator: identities, raised: m.levels.Raised}
+	failoverEpoch := n.failover.participant.Last().Epoch
+	options := rpc.Options{
+		Logger: n.logger, Metrics: c.metrics, TracerProvider: n.cfg.TracerProvider, CountLogLines: c.metrics.CountLogLines,
+		ClusterID: n.dir.Ident().ClusterID, Ready: a.readiness.Err, Forming: m.levels.Forming, Stopping: c.stopping,
+
+		CORSOrigins: n.cfg.CORSOrigins, Authenticator: authenticator, Limiter: limiter,
+		Access: identities, // unlike the store alone, it knows the issuers
+		Audit:  n.newAuditLog(c, r, m), AuditReader: audit.Reader{Shards: r.gateway},
+
+		Calendar: n.zones.Calendar(), MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay,
+		StorageFull: m.admission.StorageFull, HasKeyLimits: m.settings.KeyLimits.Has, Journals: &r.gateway.Journals,
+		Growth:             &r.waits.Growth,
+		KeepsZeroDelay:     func() bool { return !n.cfg.virtual() && m.levels.Reached(fsm.ZeroDelayLevel) },
+		AcceptsOrderedKeys: func() bool { return m.levels.Reached(jobid.KeyLevel) },
+
+		Workers: a.status.Workers, ClusterWorkers: a.status.ClusterWorkers, Throughput: a.status.ClusterThroughput,
+		Consumers: n.newConsumers(c, r), Backups: n.newBackupSource(c, r, m), Repairer: n.newRepairer(c, r, a.verifier), Splitter: a.splits,
+
+		Regions: a.regions, Failover: n.failover.operator, FailoverEpoch: func() uint64 { return failoverEpoch },
+		RegionOperator: &region.Operator{
+			Plane: c.plane.(region.Plane), Members: n.member.Members, Clustered: n.cfg.clustered(), Logger: n.logger,
+			Report: a.regions.Refresh,
+		},
+	}
+	if n.cfg.clustered() {
+		awaited := &quarantine.Awaited{Records: c.records, Alarms: c.alarms}
+		c.addLoop("awaited nodes", awaited.Run)
+		options.AwaitedNodes, options.Connected = awaited.Problem, r.isolation.Connected
+		options.Leader, options.LeadingStore = r.leaders.Hint, r.leaders.LeadingStore
+	}
+	if a.connectors != nil {
+		options.Authenticator = connectors.Authenticator{Authenticator: authenticator}
+	}
+	options.MetricsPage = web.Metrics(c.metrics.Registry(c.collectors...))
+	n.publicAPI = &apiBackend{
+		Mapper: n.local.Map, Proposer: r.gateway, Viewer: r.gateway, Poller: r.gateway, Admitter: m.admission,
+		QueueStore: m.settings, PauseStore: m.settings, TenantStore: m.tenants, TaskRunner: m.tasks,
+		Operator: a.operator, Verifier: a.verifier, StatusReporter: a.status, Timekeeper: c.clock,
+	}
+	handler, err := rpc.NewHandler(n.publicAPI, options)
+	if err != nil {
+		return apiParts{}, err
+	}
+	if a.connectors != nil {
+		c.addLoop("connectors", func(ctx context.Context) error { return a.connectors.Run(ctx, handler) })
+	}
+	return apiParts{api: handler, metricsPage: options.MetricsPage, authenticator: authenticator}, nil
+}
+
+// newConsumers returns the checkpoints of the named event consumers, and monitors their lag.
+func (n *Node) newConsumers(c *core, r routingParts) consumers.Store {
+	checkpoints := consumers.Store{Records: c.records}
+	monitor := &consumers.Monitor{
+		Store: checkpoints, Log: eventlog.NewReader(r.gateway, n.dir.Ident().ClusterID), NowMS: n.local.Clock.Now, Alarms: c.alarms,
+		Logger: n.logger,
+	}
+	c.addLoop("event consumer monitor", monitor.Run)
+	c.addMetrics(monitor)
+	return checkpoints
+}
+
+// newRepairer lets the API repair shards, and other nodes diagnose this node's replicas.
+func (n *Node) newRepairer(c *core, r routingParts, verifier *admin.Verifier) *repair.Repairer {
+	diagnoser := repair.NewDiagnoser(n.local, n.peers.Addr, n.peers.Client)
+	if n.cfg.clustered() {
+		n.network.Mount(diagnoser.Handler())
+	}
+	return &repair.Repairer{
+		Plane: c.plane.(repair.Plane), Verifier: verifier, Proposer: r.gateway, Diagnose: diagnoser.Diagnose, Logger: n.logger,
+	}
+}

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -235,15 +236,25 @@ func (f *fake) read(journal []byte) error {
 	return nil
 }
 
-func (f *fake) CreateJob(_ context.Context, req *connect.Request[carillonv1.CreateJobRequest],
+func (f *fake) GetClock(context.Context, *connect.Request[carillonv1.GetClockRequest],
+) (*connect.Response[carillonv1.GetClockResponse], error) {
+	return connect.NewResponse(&carillonv1.GetClockResponse{ApiRevision: callspec.Revision}), nil
+}
+
+func (f *fake) CreateJob(ctx context.Context, req *connect.Request[carillonv1.CreateJobRequest],
 ) (*connect.Response[carillonv1.CreateJobResponse], error) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	r, e := f.create(req.Msg)
+	f.mu.Unlock()
 	if e != nil {
 		return nil, connect.NewError(connect.CodeResourceExhausted, errors.New(e.GetCode()))
 	}
-	return connect.NewResponse(&carillonv1.CreateJobResponse{Id: r.GetId(), Tenant: r.GetTenant()}), nil
+	res := &carillonv1.CreateJobResponse{Id: r.GetId(), Tenant: r.GetTenant()}
+	if req.Msg.Wait != nil {
+		awaited, _ := f.WaitJob(ctx, connect.NewRequest(&carillonv1.WaitJobRequest{Id: res.Id, Wait: req.Msg.Wait})) // it never fails
+		res.Finished, res.Execution = &awaited.Msg.Finished, awaited.Msg.Execution
+	}
+	return connect.NewResponse(res), nil
 }
 
 func (f *fake) BatchCreateJobs(_ context.Context, req *connect.Request[carillonv1.BatchCreateJobsRequest],

@@ -48,7 +48,7 @@ var dependencyOwners = map[string]string{
 	"go.etcd.io/etcd/{client/v3,server}/...":  "internal/control/etcdplane",
 	"go.etcd.io/raft/...":                     "node/replica internal/control/etcdplane",
 	"github.com/cockroachdb/pebble/...":       "store",
-	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,splitter} integration/sim",
+	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,resultwait,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
 	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile,yamlwidth}",
 	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/connector client client/sqljobs",

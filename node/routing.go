@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/region"
+	"github.com/carillon-scheduler/carillon/node/internal/resultwait"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 
@@ -19,7 +20,7 @@ type routingParts struct {
 	stalls     *cluster.StalledDisks
 	placement  *cluster.Placement
 	gateway    *gateway.Gateway
-	waits      *gateway.ResultWaits
+	waits      *resultwait.Waits
 	watchdog   *cluster.Watchdog
 	transfers  *cluster.Transfers
 	controller *control.Controller
@@ -39,7 +40,7 @@ func (n *Node) newRouting(c *core) routingParts {
 		Local: n.local, Peers: n.peers, Leaders: leaders, Placement: placement, Gossip: gossip, Logger: n.logger,
 		DiskStalled: stalls.PrefersPeers,
 	})
-	waits := gateway.NewResultWaits(gw, c.stopping)
+	waits := resultwait.New(gw, c.stopping)
 	watchdog := &cluster.Watchdog{
 		Local: n.local, Peers: n.peers, StalledDisks: stalls, YieldControlPlane: n.member.YieldLeadership, Alarms: c.alarms,
 		Logger: n.logger,

@@ -21,7 +21,7 @@ const (
 	MaxAwaiters = 10_000
 
 	// A watch is polled every pollInterval, or less often if it has so many shards that each would be read more often than every
-	// pollPerShard on average. Both are real time, even on a virtual clock. A call that waits for a job is normally woken sooner; see Growth.
+	// pollPerShard on average. Both are real time, even on a virtual clock. Growth normally wakes the waiters for a job sooner.
 	pollInterval = 50 * time.Millisecond
 	pollPerShard = time.Millisecond
 	// maxWatchBytes bounds the event records of one poll. If more have been written, every waiter reads its state again.

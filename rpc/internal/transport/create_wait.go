@@ -36,7 +36,8 @@ func thenWait(create, wait call.Handler) call.Handler {
 		res, err = wait(ctx, poll)
 		awaited, _ := res.(*carillonv1.WaitJobResponse)
 		if e := awaited.GetExecution(); e != nil && e.Incarnation != created.Incarnation {
-			awaited, err = nil, connect.NewError(connect.CodeNotFound, fmt.Errorf("job %q was removed, and another job now has its id", created.Id))
+			reused := fmt.Errorf("job %q was removed, and another job now has its id", created.Id)
+			awaited, err = nil, connect.NewError(connect.CodeNotFound, reused)
 		}
 		created.Finished, created.Execution = new(awaited.GetFinished()), awaited.GetExecution()
 		if err != nil {

@@ -1,4 +1,7 @@
-package gateway
+// Package resultwait wakes the calls that wait for a job's result. If this node has no replica of the job's shard, it forwards the wait to
+// the leader, and it serves the waits that other nodes forward. Package node connects it to the replicas and to the API. Everything in it
+// is safe for concurrent use.
+package resultwait
 
 import (
 	"context"
@@ -10,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/eventlog"
+	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 )
@@ -17,41 +21,40 @@ import (
 // maxWaitMessageBytes is enough for the longest ids.
 const maxWaitMessageBytes = 4 << 10
 
-// ResultWaits wakes the calls that wait for a job's result. If this node has no replica of the job's shard, it forwards the wait to the
-// leader, and it serves the waits that other nodes forward. It is safe for concurrent use.
-type ResultWaits struct {
+// Waits holds the waits of one node.
+type Waits struct {
 	// Growth is for the reader that serves this node's API.
 	Growth eventlog.Growth
 
-	gateway  *Gateway
+	gateway  *gateway.Gateway
 	stopping <-chan struct{}
 	// Forwarded waits have a reader of their own, so that they cannot use up the limit of this node's callers.
 	forwarded       *eventlog.Reader
 	forwardedGrowth eventlog.Growth
 }
 
-// NewResultWaits returns a ResultWaits. Closing stopping ends the waits of other nodes.
-func NewResultWaits(gw *Gateway, stopping <-chan struct{}) *ResultWaits {
-	w := &ResultWaits{gateway: gw, stopping: stopping, forwarded: eventlog.NewReader(gw, "")}
+// New returns the Waits of the node that gw belongs to. Closing stopping ends the waits of other nodes.
+func New(gw *gateway.Gateway, stopping <-chan struct{}) *Waits {
+	w := &Waits{gateway: gw, stopping: stopping, forwarded: eventlog.NewReader(gw, "")}
 	w.Growth.Forwarder = w
 	w.forwarded.Follow(&w.forwardedGrowth)
 	return w
 }
 
 // Advanced reports that a replica on this node has applied entries. It does not block.
-func (w *ResultWaits) Advanced(shard uint32) {
+func (w *Waits) Advanced(shard uint32) {
 	w.Growth.Report(shard)
 	w.forwardedGrowth.Report(shard)
 }
 
 // IsRemote implements eventlog.Forwarder.
-func (w *ResultWaits) IsRemote(shard uint32) bool {
+func (w *Waits) IsRemote(shard uint32) bool {
 	status, _ := w.gateway.Local.Host.StatusOf(shard)
 	return !slices.Contains(status.Conf.Voters, status.ReplicaID)
 }
 
 // AwaitChange implements eventlog.Forwarder.
-func (w *ResultWaits) AwaitChange(ctx context.Context, shard uint32, subject eventlog.Subject, offset uint64) error {
+func (w *Waits) AwaitChange(ctx context.Context, shard uint32, subject eventlog.Subject, offset uint64) error {
 	leader := w.gateway.Leaders.Of(shard)
 	addr, ok := w.gateway.Peers.Addr(leader)
 	if !ok {
@@ -67,11 +70,11 @@ func (w *ResultWaits) AwaitChange(ctx context.Context, shard uint32, subject eve
 }
 
 // Handler returns the path and handler of the service that other nodes call.
-func (w *ResultWaits) Handler() (string, http.Handler) {
+func (w *Waits) Handler() (string, http.Handler) {
 	return clusterv1connect.NewWaitServiceHandler(waitService{w}, connect.WithReadMaxBytes(maxWaitMessageBytes))
 }
 
-type waitService struct{ waits *ResultWaits }
+type waitService struct{ waits *Waits }
 
 func (s waitService) AwaitChange(
 	ctx context.Context, call *connect.Request[clusterv1.AwaitChangeRequest],

@@ -1,4 +1,6 @@
-package node
+// Package peercheck connects to a node as one of its peers would, so that `carillon cluster init` can tell which step of a replacement of
+// the cluster secret the node has taken. It has no state.
+package peercheck
 
 import (
 	"crypto/tls"
@@ -7,10 +9,10 @@ import (
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
-// ConnectAsPeer lets a tool test which cluster secrets a running node uses and accepts. It calls connect with the TLS configuration of a
+// Connect lets a tool test which cluster secrets a running node uses and accepts. It calls connect with the TLS configuration of a
 // peer whose certificate is from the secret own, and which accepts a node whose certificate is from own or other. It calls it a second
 // time if the node has had a failover. The tool is known to the node as name.
-func ConnectAsPeer(name string, own, other []byte, connect func(*tls.Config) error) error {
+func Connect(name string, own, other []byte, connect func(*tls.Config) error) error {
 	ownSecret, ownErr := peer.ParseSecret(own)
 	otherSecret, otherErr := peer.ParseSecret(other)
 	if err := errors.Join(ownErr, otherErr); err != nil {

@@ -110,14 +110,15 @@ func TestDisksStall(t *testing.T) {
 	}
 	d := startDiskDrill(t)
 	victim := d.leader(0)
-	d.moveLeadersTo(victim)
 	var stalls atomic.Int64
-	stop := d.load.repeat(func(ctx context.Context) {
-		d.disks[victim].stall(10 * time.Second)
-		stalls.Add(1)
-		pauseCtx(ctx, time.Second)
+	var stop func()
+	d.replaceLeader(victim, "stalled", func() {
+		stop = d.load.repeat(func(ctx context.Context) {
+			d.disks[victim].stall(10 * time.Second)
+			stalls.Add(1)
+			pauseCtx(ctx, time.Second)
+		})
 	})
-	d.awaitReplaced(victim, "stalled")
 	victim.awaitReason("disk stalls")
 	victim.awaitAlarmState("disk-stalled", true)
 	var slowest time.Duration
@@ -146,19 +147,20 @@ func TestDisksStallWhileAFollowerIsLate(t *testing.T) {
 	}
 	d := startDiskDrill(t)
 	for _, victim := range d.nodes {
-		d.moveLeadersTo(victim)
 		late := d.others(victim)[0]
 		var faults sync.WaitGroup
-		faults.Go(func() { d.disks[victim].stall(10 * time.Second) })
-		faults.Go(func() {
+		pauseFollower := func() {
 			pauseCtx(t.Context(), 1400*time.Millisecond)
 			err := late.cmd.Process.Signal(syscall.SIGSTOP)
 			pauseCtx(t.Context(), 900*time.Millisecond)
 			if err := errors.Join(err, late.cmd.Process.Signal(syscall.SIGCONT)); err != nil {
 				t.Error(err)
 			}
+		}
+		d.replaceLeader(victim, "stalled", func() {
+			faults.Go(func() { d.disks[victim].stall(10 * time.Second) })
+			faults.Go(pauseFollower)
 		})
-		d.awaitReplaced(victim, "stalled")
 		faults.Wait()
 		victim.awaitAlarmState("disk-stalled", false)
 		d.load.awaitMore()
@@ -210,7 +212,8 @@ type diskDrill struct {
 }
 
 func startDiskDrill(t *testing.T) *diskDrill {
-	d := &diskDrill{fleet: newFleet(t, 3, "--shards", "2", "--memtable-bytes", fmt.Sprint(4<<20)), disks: map[*server]*loopDisk{}}
+	f := newFleet(t, 3, "--shards", "2", "--memtable-bytes", fmt.Sprint(4<<20), "--log-level", "debug")
+	d := &diskDrill{fleet: f, disks: map[*server]*loopDisk{}}
 	for _, s := range d.nodes {
 		d.disks[s] = newLoopDisk(t)
 		s.dir = filepath.Join(d.disks[s].dir, "data")

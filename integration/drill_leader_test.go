@@ -144,17 +144,18 @@ func TestDrillLeaderIsStarved(t *testing.T) {
 	if drillLength(t) == 0 {
 		t.Skip("make drills runs this; the simulation covers it by default")
 	}
-	d := startDefaultFleet(t, 3).drill(2)
+	d := startDefaultFleet(t, 3, "--log-level", "debug").drill(2)
+	movedControlPlane := false
 	for _, s := range d.nodes {
-		d.moveLeadersTo(s)
-		stop := s.starve(30*time.Millisecond, 630*time.Millisecond)
-		d.awaitReplaced(s, "starved")
+		var stop func()
+		d.replaceLeader(s, "starved", func() { stop = s.starve(30*time.Millisecond, 630*time.Millisecond) })
 		d.awaitFiring(d.name(s) + " is starved")
 		s.awaitAlarmState("node-slow", true)
 		stop()
 		s.awaitAlarmState("node-slow", false)
+		movedControlPlane = movedControlPlane || strings.Contains(s.log.String(), "leader has moved to a faster node")
 	}
-	if !slices.ContainsFunc(d.nodes, func(s *server) bool { return strings.Contains(s.log.String(), "leader has moved to a faster node") }) {
+	if !movedControlPlane {
 		t.Error("no node handed over the control plane")
 	}
 	d.endAndReconcile()
@@ -198,13 +199,24 @@ func (f *fleet) moveLeadersTo(s *server) {
 	})
 }
 
-// awaitReplaced waits until the other nodes lead every shard, and logs how long that took. It reads their metrics, because a status
-// would wait for the slow node.
-func (f *fleet) awaitReplaced(slow *server, fault string) {
+// replaceLeader makes a node lead every shard and starts a fault there. It waits until the other nodes have taken over, and logs how
+// long that took. It reads their debug logs, because their status and metrics would wait for the slow node.
+func (f *fleet) replaceLeader(slow *server, fault string, start func()) {
 	f.t.Helper()
-	began, others := time.Now(), f.others(slow)
+	f.moveLeadersTo(slow)
+	shards, others := len(slow.status().GetShards()), f.others(slow)
+	established := regexp.MustCompile(`msg="shard established" .*shard=(\d+)`)
+	for _, s := range others {
+		s.log.reset()
+	}
+	began := time.Now()
+	start()
 	await(f.t, "the other nodes lead every shard", func() bool {
-		return others[0].metric("carillon_shards_led")+others[1].metric("carillon_shards_led") == others[0].metric("carillon_shards")
+		led := map[string]bool{}
+		for _, match := range established.FindAllStringSubmatch(others[0].log.String()+others[1].log.String(), -1) {
+			led[match[1]] = true
+		}
+		return len(led) == shards
 	})
 	f.t.Logf("%s was replaced %v after it was %s", f.name(slow), time.Since(began).Round(time.Millisecond), fault)
 }

@@ -28,6 +28,7 @@ var importBans = []struct{ from, to, except string }{
 	{"node/{dispatch,expand,control} internal/control/...", "store", ""},
 	{"node/{route,peer,replica,dispatch,expand}", "internal/control/...", ""},
 	{"internal/control internal/control/placement", "go.etcd.io/etcd/...", ""},
+	{"...", "node/control", "node/control"}, // it has only the released aliases
 }
 
 // importLimits name all that some packages may import directly from a part of the module.

@@ -82,7 +82,7 @@ func (n *Node) newReadiness(c *core, r routingParts, m maintenanceParts) *observ
 // newVerificationHistory creates the history that schedules verifications and raises their alarms.
 func (n *Node) newVerificationHistory(c *core, host *replica.Host) *admin.History {
 	history := admin.NewHistory(admin.HistoryConfig{
-		Records: c.records, Map: n.local.Map, Every: n.cfg.VerifyEvery, Alarms: c.alarms, Logger: n.logger,
+		Records: c.plane, Map: n.local.Map, Every: n.cfg.VerifyEvery, Alarms: c.alarms, Logger: n.logger,
 		Replicas: func() (hosted, led []uint32) {
 			for _, status := range host.Status() {
 				hosted = append(hosted, status.Shard)

@@ -74,12 +74,12 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 
 		Regions: a.regions, Failover: n.failover.operator, FailoverEpoch: func() uint64 { return failoverEpoch },
 		RegionOperator: &region.Operator{
-			Plane: c.plane.(region.Plane), Members: n.member.Members, Clustered: n.cfg.clustered(), Logger: n.logger,
+			Plane: c.plane, Members: n.member.Members, Clustered: n.cfg.clustered(), Logger: n.logger,
 			Report: a.regions.Refresh,
 		},
 	}
 	if n.cfg.clustered() {
-		awaited := &quarantine.Awaited{Records: c.records, Alarms: c.alarms}
+		awaited := &quarantine.Awaited{Records: c.plane, Alarms: c.alarms}
 		c.addLoop("awaited nodes", awaited.Run)
 		options.AwaitedNodes, options.Connected = awaited.Problem, r.isolation.Connected
 		options.Leader, options.LeadingStore = r.leaders.Hint, r.leaders.LeadingStore
@@ -105,7 +105,7 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 
 // newConsumers returns the checkpoints of the named event consumers, and monitors their lag.
 func (n *Node) newConsumers(c *core, r routingParts) consumers.Store {
-	checkpoints := consumers.Store{Records: c.records}
+	checkpoints := consumers.Store{Records: c.plane}
 	monitor := &consumers.Monitor{
 		Store: checkpoints, Log: eventlog.NewReader(r.gateway, n.dir.Ident().ClusterID), NowMS: n.local.Clock.Now, Alarms: c.alarms,
 		Logger: n.logger,
@@ -122,6 +122,6 @@ func (n *Node) newRepairer(c *core, r routingParts, verifier *admin.Verifier) *r
 		n.network.Mount(diagnoser.Handler())
 	}
 	return &repair.Repairer{
-		Plane: c.plane.(repair.Plane), Verifier: verifier, Proposer: r.gateway, Diagnose: diagnoser.Diagnose, Logger: n.logger,
+		Plane: c.plane, Verifier: verifier, Proposer: r.gateway, Diagnose: diagnoser.Diagnose, Logger: n.logger,
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/archiver"
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
@@ -36,14 +37,14 @@ func withoutArchiver(status func() *backend.ArchiveStatus) archiveParts {
 func (n *Node) newArchive(c *core, r routingParts, disk func() diskspace.Status) (archiveParts, error) {
 	cfg := n.cfg.Archive.withDefaults()
 	remember := func(location string) {
-		c.writeOnce("record of the archive", func(ctx context.Context) error { return recovery.SetArchiving(ctx, c.records, location) })
+		c.writeOnce("record of the archive", func(ctx context.Context) error { return recovery.SetArchiving(ctx, c.plane, location) })
 	}
 	switch {
 	case cfg.Off:
 		remember("")
 		return withoutArchiver(nil), nil
 	case cfg.To == "":
-		reminder := &archiver.Reminder{Node: n.cfg.Name, Records: c.records, Alarms: c.alarms}
+		reminder := &archiver.Reminder{Node: n.cfg.Name, Records: c.plane, Alarms: c.alarms}
 		c.addLoop("archive reminder", reminder.Run)
 		c.addMetrics(reminder)
 		return withoutArchiver(reminder.Status), nil
@@ -61,7 +62,8 @@ func (n *Node) newArchive(c *core, r routingParts, disk func() diskspace.Status)
 		OpenLocation: cfg.location, Keys: keys, Every: cfg.Every, BaseEvery: cfg.BaseEvery, Retention: cfg.Retention,
 		Node: n.cfg.Name, ClusterID: n.dir.Ident().ClusterID, Version: Version, Clustered: n.cfg.clustered(),
 		IsClockVirtual: !n.cfg.VirtualClock.IsZero(),
-		Local:          n.local, Plane: c.plane.(archiver.Plane), Peers: n.peers, Gossip: r.gossip, Alarms: c.alarms, Logger: n.logger,
+		Local:          n.local, Peers: n.peers, Gossip: r.gossip, Alarms: c.alarms, Logger: n.logger,
+		Plane:        c.plane.(*etcdplane.Etcd), // a node in memory has no archive
 		IsController: n.isController(r),
 		IsDiskLow:    func() bool { return disk().BelowReserve },
 	})

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
 
@@ -21,7 +21,7 @@ type services struct {
 }
 
 // assemble creates the services. ctx ends when the node begins to stop.
-func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, error) {
+func (n *Node) assemble(ctx context.Context, plane control.FullPlane) (*services, error) {
 	replicas, lastStampMS, err := n.loadReplicas()
 	if err != nil {
 		return nil, err

@@ -43,13 +43,13 @@ func TestARunningAutomaticSplitYieldsToACancellationAndToANewKeyLimit(t *testing
 	cfg := splitConfigs(t, 1)[0]
 	cfg.InMemory, cfg.DataDir, cfg.AutoSplit = true, "", true
 	n := startSplitNodes(t, cfg)[0]
-	noError(t, split.NewHold(n.records).Renew(t.Context()))
+	noError(t, split.NewHold(n.plane).Renew(t.Context()))
 	n.exceedMaxJobs()
 	n.awaitPhase(backend.SplitVerifying)
 	n.succeed("POST", "/v1/cluster/split/cancel", map[string]any{"shard": 1})
 	n.awaitWaiting("after a cancelled split")
 
-	noError(t, split.NewHold(n.records).Renew(t.Context()))
+	noError(t, split.NewHold(n.plane).Renew(t.Context()))
 	n.setAutoSplit(map[string]any{"enabled": true})
 	n.awaitPhase(backend.SplitVerifying)
 	n.must("POST", "/v1/queues", map[string]any{"name": "mail", "keyConcurrency": 1})
@@ -113,7 +113,7 @@ func TestSplitsForAFourthNodeWaitForTheDelay(t *testing.T) {
 	startSplitNodes(t, configs[3])
 	n.awaitWaiting("has 4 nodes and will grow to 8 shards from")
 	n.awaitPhase("")
-	noError(t, split.NewHold(n.records).Renew(t.Context()))
+	noError(t, split.NewHold(n.plane).Renew(t.Context()))
 	n.setAutoSplit(map[string]any{"newNodeDelay": "1s"})
 	n.awaitPhase(backend.SplitVerifying)
 }

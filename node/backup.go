@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/export"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
@@ -17,9 +17,9 @@ import (
 func (n *Node) newBackupSource(c *core, r routingParts, m maintenanceParts) *export.Source {
 	source := &export.Source{
 		ClusterID: n.dir.Ident().ClusterID, Version: Version, Snapshots: &export.Snapshots{Local: n.local},
-		Control: &export.Control{Plane: c.plane.(recovery.Reader)}, History: &export.History{Records: c.records, Now: n.local.Clock.Now},
+		Control: &export.Control{Plane: c.plane}, History: &export.History{Records: c.plane, Now: n.local.Clock.Now},
 		Peers: export.Peers{Addr: n.peers.Addr, HTTP: n.peers.Client}, Readers: r.gateway.ReadersOf,
-		Hold: export.NewHolder(split.NewHold(c.records)),
+		Hold: export.NewHolder(split.NewHold(c.plane)),
 	}
 	if n.cfg.clustered() {
 		n.network.Mount(source.Snapshots.Handler())
@@ -30,7 +30,7 @@ func (n *Node) newBackupSource(c *core, r routingParts, m maintenanceParts) *exp
 				return err
 			}
 		}
-		return recovery.NoteEncryption(ctx, c.records, n.keys.Enabled())
+		return recovery.NoteEncryption(ctx, c.plane, n.keys.Enabled())
 	})
 	c.addLoop("backup snapshots", source.Snapshots.Run)
 	c.addLoop("backup history", source.History.Run)
@@ -52,6 +52,6 @@ func (n *Node) recordNewCluster(ctx context.Context, s *services) {
 	ctx, cancel := context.WithTimeout(ctx, foundingRecordTimeout)
 	defer cancel()
 	if stores, err := s.plane.Stores(ctx); err == nil && control.CommonLevel(stores) >= recovery.ClusterSettingsLevel {
-		_ = recovery.NoteEncryption(ctx, s.records, n.keys.Enabled()) // newBackupSource's loop repeats it
+		_ = recovery.NoteEncryption(ctx, s.plane, n.keys.Enabled()) // newBackupSource's loop repeats it
 	}
 }

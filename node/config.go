@@ -13,9 +13,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/internal/connector"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/tuning"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )

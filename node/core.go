@@ -2,14 +2,13 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/clock"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -20,8 +19,7 @@ import (
 // core has what every part of a serving node may use, and collects the goroutines and metrics of those parts.
 type core struct {
 	local   *hosted.Shards
-	plane   control.Plane
-	records control.RecordPlane
+	plane   control.FullPlane
 	alarms  *alarm.Board
 	metrics *observe.Metrics
 	clock   timecontrol.Keeper
@@ -40,13 +38,9 @@ type namedLoop struct {
 }
 
 // newCore creates the clock and the alarms.
-func (n *Node) newCore(plane control.Plane, lastStampMS int64, stopping <-chan struct{}) (*core, error) {
-	records, ok := plane.(control.RecordPlane)
-	if !ok {
-		return nil, fmt.Errorf("control plane %T cannot store records", plane)
-	}
+func (n *Node) newCore(plane control.FullPlane, lastStampMS int64, stopping <-chan struct{}) (*core, error) {
 	c := &core{
-		local: n.local, plane: plane, records: records, metrics: observe.NewMetrics(), work: &timecontrol.Work{Local: n.local},
+		local: n.local, plane: plane, metrics: observe.NewMetrics(), work: &timecontrol.Work{Local: n.local},
 		stopping: stopping,
 	}
 	var err error

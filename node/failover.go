@@ -7,7 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/node/internal/ratelimit"
@@ -39,7 +40,7 @@ func (n *Node) hasNewStore() bool {
 	if n.disk.InCluster() || n.unregistered.Exists() {
 		return false
 	}
-	holds, err := control.HoldsMember(n.dir.EtcdDir())
+	holds, err := etcdplane.HoldsMember(n.dir.EtcdDir())
 	return err == nil && !holds
 }
 
@@ -65,7 +66,7 @@ func (n *Node) inventory(ctx context.Context) (_ failover.Inventory, err error) 
 
 func (s *services) health(ctx context.Context) (h failover.Health) {
 	if s.plane.Health(ctx).Quorum {
-		registry, err := control.ReadRegistry(ctx, s.records)
+		registry, err := control.ReadRegistry(ctx, s.plane)
 		h.HasQuorum, h.Awaited = err == nil, registry.Awaited()
 	}
 	h.Leaderless, _ = s.leaders.Missing()

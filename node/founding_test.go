@@ -38,7 +38,7 @@ func interruptStart(t *testing.T, dir string, inspect func(*services)) {
 
 func TestANewClusterRecordsItsProtectionsBeforeItCanBeBackedUp(t *testing.T) {
 	interruptStart(t, t.TempDir(), func(s *services) {
-		records, readErr := (&export.Control{Plane: s.plane.(recovery.Reader)}).Records(t.Context())
+		records, readErr := (&export.Control{Plane: s.plane}).Records(t.Context())
 		decoded, err := recovery.DecodeRecords(records)
 		if err := errors.Join(readErr, err); err != nil || !decoded.Cluster.AreKnown {
 			t.Errorf("a restore would call these records too old: %v, %v", records, err)

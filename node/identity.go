@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
@@ -61,13 +61,9 @@ func (n *Node) isNewSingleNode() bool {
 }
 
 // openIdentity loads the access records. It runs before the data directory is marked as formed.
-func (n *Node) openIdentity(ctx context.Context, plane control.Plane) (err error) {
-	records, ok := plane.(identity.Plane)
-	if !ok {
-		return fmt.Errorf("control plane %T cannot store access records", plane)
-	}
+func (n *Node) openIdentity(ctx context.Context, plane control.FullPlane) (err error) {
 	cfg := identity.Config{
-		Plane: records, ModeFile: n.dir, StoreUUID: n.local.Store, HasAdminToken: n.cfg.Security.AdminTokenFile != "",
+		Plane: plane, ModeFile: n.dir, StoreUUID: n.local.Store, HasAdminToken: n.cfg.Security.AdminTokenFile != "",
 		MustEnforce: n.cfg.mustEnforce(), MaxStaleness: n.cfg.Security.MaxAccessStaleness, WaitFor: n.web.WaitFor, Logger: n.logger,
 	}
 	if cfg.WrappingKeys, cfg.FormerKeys, err = n.wrappingKeys(); err != nil {

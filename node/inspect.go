@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/lineage"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/failover"
@@ -83,13 +84,15 @@ func (n *Node) inspectDir() error {
 // inspectControlPlane checks that etcd's directory is intact and belongs to this store.
 func (n *Node) inspectControlPlane(ident datadir.Ident) error {
 	dir := n.dir.EtcdDir()
-	if err := control.CheckMember(dir); err != nil {
+	if err := etcdplane.CheckMember(dir); err != nil {
 		if n.cfg.clustered() {
 			return fmt.Errorf("%w; %s", err, n.cfg.remedy())
 		}
 		return fmt.Errorf("%w; move %s away and start again, so that it is rebuilt from the shards", err, dir)
 	}
-	err := control.CheckOwner(dir, control.Store{ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Boots: ident.Boots, BootID: ident.BootID})
+	err := etcdplane.CheckOwner(dir, control.Store{
+		ClusterID: ident.ClusterID, UUID: ident.StoreUUID, Boots: ident.Boots, BootID: ident.BootID,
+	})
 	if err != nil {
 		return fmt.Errorf("data directory %s: the ident file and the etcd directory are from different backups or nodes (%w); %s",
 			n.dir, err, n.cfg.remedy())

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	"github.com/carillon-scheduler/carillon/node/internal/region"
@@ -23,7 +23,7 @@ type routingParts struct {
 	waits      *resultwait.Waits
 	watchdog   *cluster.Watchdog
 	transfers  *cluster.Transfers
-	controller *control.Controller
+	controller *placement.Controller
 }
 
 func (n *Node) newRouting(c *core) routingParts {
@@ -35,9 +35,9 @@ func (n *Node) newRouting(c *core) routingParts {
 	leaders := cluster.NewLeaders(n.local, gossip)
 	isolation := cluster.NewIsolation(n.peers, leaders, n.member.LocalMembers, n.identity.store.IsOpen, n.logger)
 	stalls := cluster.NewStalledDisks(gossip)
-	placement := cluster.NewPlacement(n.local, n.peers, c.plane, n.logger, n.terminator.StorageFailed)
+	replicas := cluster.NewPlacement(n.local, n.peers, c.plane, n.logger, n.terminator.StorageFailed)
 	gw := gateway.New(gateway.Config{
-		Local: n.local, Peers: n.peers, Leaders: leaders, Placement: placement, Gossip: gossip, Logger: n.logger,
+		Local: n.local, Peers: n.peers, Leaders: leaders, Placement: replicas, Gossip: gossip, Logger: n.logger,
 		DiskStalled: stalls.PrefersPeers,
 	})
 	waits := resultwait.New(gw, c.stopping)
@@ -45,14 +45,14 @@ func (n *Node) newRouting(c *core) routingParts {
 		Local: n.local, Peers: n.peers, StalledDisks: stalls, YieldControlPlane: n.member.YieldLeadership, Alarms: c.alarms,
 		Logger: n.logger,
 	}
-	transfers := &cluster.Transfers{Local: n.local, Placement: placement, Router: gw.Router, Watchdog: watchdog, Logger: n.logger}
+	transfers := &cluster.Transfers{Local: n.local, Placement: replicas, Router: gw.Router, Watchdog: watchdog, Logger: n.logger}
 	nodeStatus := func(ctx context.Context, store string) (*clusterv1.NodeStatusResponse, error) {
 		if store == n.local.Store {
 			return n.peerCalls.NodeStatus(ctx, &clusterv1.NodeStatusRequest{})
 		}
 		return gw.Router.NodeStatus(ctx, store, &clusterv1.NodeStatusRequest{})
 	}
-	controller := control.NewController(control.ControllerConfig{
+	controller := placement.NewController(placement.ControllerConfig{
 		Plane: c.plane, Members: n.member.Members, Transfer: transfers.MoveForBalance, Logger: n.logger, PackLeaders: n.cfg.PackLeaders,
 		Locality: n.cfg.locality(), CaughtUp: region.NewProgress(nodeStatus).CaughtUp,
 		MayLead: func(store string) bool { return watchdog.CheckMayLead(store) == nil },
@@ -64,7 +64,7 @@ func (n *Node) newRouting(c *core) routingParts {
 		n.network.Mount(waits.Handler())
 	}
 	return routingParts{
-		gossip: gossip, maps: maps, leaders: leaders, isolation: isolation, stalls: stalls, placement: placement, gateway: gw,
+		gossip: gossip, maps: maps, leaders: leaders, isolation: isolation, stalls: stalls, placement: replicas, gateway: gw,
 		waits: waits, watchdog: watchdog, transfers: transfers, controller: controller,
 	}
 }

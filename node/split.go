@@ -16,11 +16,11 @@ func (n *Node) newSplits(
 	if n.cfg.clustered() {
 		n.network.Mount(reporter.Handler())
 	}
-	observer := &splitter.Observer{Plane: c.plane.(splitter.Plane), Reporter: reporter, Logger: n.logger}
+	observer := &splitter.Observer{Plane: c.plane, Reporter: reporter, Logger: n.logger}
 	auto := &splitter.AutoStore{Plane: observer.Plane, Engine: n.local.Engine}
 	follower := splitter.NewFollower(observer, auto, r.maps, r.placement, c.alarms, archive.mayRetire)
 	driver := &splitter.Driver{
-		Observer: observer, Follower: follower, Local: n.local, Proposer: r.gateway, Hold: split.NewHold(c.records), Logger: n.logger,
+		Observer: observer, Follower: follower, Local: n.local, Proposer: r.gateway, Hold: split.NewHold(c.plane), Logger: n.logger,
 		IsController: n.isController(r),
 	}
 	starter := &splitter.Starter{

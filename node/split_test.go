@@ -17,11 +17,11 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/freeport"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -171,7 +171,7 @@ func (n *splitNode) prepare(id uint32) shard.Split {
 	n.t.Helper()
 	var s backend.Split
 	awaitNoError(n.t, func() (err error) {
-		if err := split.NewHold(n.records).Renew(n.t.Context()); err != nil {
+		if err := split.NewHold(n.plane).Renew(n.t.Context()); err != nil {
 			return err
 		}
 		if s, err = n.splits.StartSplit(n.t.Context(), backend.SplitRequest{Shard: id}); err == nil && !strings.Contains(s.Message, "backup") {
@@ -183,7 +183,7 @@ func (n *splitNode) prepare(id uint32) shard.Split {
 }
 
 func (n *splitNode) endBackup() {
-	awaitNoError(n.t, func() error { return split.NewHold(n.records).Release(n.t.Context()) })
+	awaitNoError(n.t, func() error { return split.NewHold(n.plane).Release(n.t.Context()) })
 }
 
 // seal proposes the seal in the coordinator's place.
@@ -394,13 +394,13 @@ func TestARescueCompletesASealedSplitAndCancelsAnyOther(t *testing.T) {
 
 // cutOffEtcd makes the node's requests to the control plane fail until it restarts.
 func (n *splitNode) cutOffEtcd() {
-	remote, err := control.OpenRemote(control.RemoteConfig{
+	remote, err := etcdplane.OpenRemote(etcdplane.RemoteConfig{
 		Endpoints: []string{"https://" + n.addr}, TLS: n.node.network.TLSFiles(), Logger: slog.New(slog.DiscardHandler),
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, errors.New("cut off") },
 	})
 	noError(n.t, err)
 	n.t.Cleanup(func() { n.stop(); remote.Close() })
-	n.plane.(*control.Etcd).UseRemote(remote)
+	n.plane.(*etcdplane.Etcd).UseRemote(remote)
 }
 
 // One of the four nodes has no replica, and so depends on gossip for the map.

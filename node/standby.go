@@ -3,7 +3,8 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -28,7 +29,7 @@ func (n *Node) newRegionReporter(c *core, r routingParts, host *replica.Host) *s
 	}
 	monitor := &standby.Monitor{Reporter: reporter, Alarms: c.alarms}
 	c.addMetrics(monitor)
-	etcd, ok := c.plane.(*control.Etcd)
+	etcd, ok := c.plane.(*etcdplane.Etcd)
 	if !ok {
 		return reporter // a node in memory has no store to keep a copy in
 	}

@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
-	"github.com/carillon-scheduler/carillon/node/control"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -55,7 +56,7 @@ func TestForgottenSettingsSurviveRecoveries(t *testing.T) {
 	n.must("POST", "/v1/queues", jsonObject{"name": "q"})
 	n.must("DELETE", "/v1/queues/q", nil)
 	n.advance(30 * 24 * time.Hour)
-	plane := n.plane.(*control.Etcd)
+	plane := n.plane.(*etcdplane.Etcd)
 
 	// A stale replica does not bring the queue back.
 	_, err := plane.RestoreSettings(ctx, []control.Setting{{Queue: &storagev1.QueueSettings{Name: "q", Version: 1}}})
@@ -104,7 +105,7 @@ func TestAClusterForgetsSettingsWhileTheyAreCreatedAgain(t *testing.T) {
 	for _, name := range []string{"gone", "again"} {
 		awaitNoError(t, func() error {
 			tombstone := control.Setting{Queue: &storagev1.QueueSettings{Name: name, Version: 2, Deleted: true}}
-			_, err := n.plane.(*control.Etcd).RestoreSettings(t.Context(), []control.Setting{tombstone})
+			_, err := n.plane.(*etcdplane.Etcd).RestoreSettings(t.Context(), []control.Setting{tombstone})
 			return err
 		})
 		awaitNoError(t, func() error { return n.hasQueueAt(name, 2) })

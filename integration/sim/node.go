@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/mesh"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -71,7 +71,7 @@ type node struct {
 	// archiver is nil without Config.Archive.
 	archiver *archiver
 
-	placement placement
+	placement placementState
 	// heard is when each other store's last heartbeat arrived.
 	heard    map[string]int64
 	watchdog *watchdog

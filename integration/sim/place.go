@@ -6,13 +6,14 @@ import (
 	"maps"
 	"reflect"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
-// placement is a node's view of where replicas should be, and the reports that it still has to send.
-type placement struct {
+// placementState is a node's view of where replicas should be, and the reports that it still has to send.
+type placementState struct {
 	version uint64
 	wanted  map[uint32]control.Shard
 	actual  map[uint32]control.Actual
@@ -25,8 +26,8 @@ type placement struct {
 	untold map[uint32]control.Actual
 }
 
-func newPlacement() placement {
-	return placement{
+func newPlacement() placementState {
+	return placementState{
 		wanted: map[uint32]control.Shard{}, actual: map[uint32]control.Actual{}, told: map[uint32]uint64{},
 		going: map[uint32]bool{}, detached: map[uint32]bool{}, untold: map[uint32]control.Actual{},
 	}
@@ -75,7 +76,7 @@ func (n *node) reconcile() {
 
 func (n *node) reconcileShard(want control.Shard) {
 	at, _ := n.core.Inspect(want.ID)
-	duty := control.DutyOf(want, n.placement.actual[want.ID], n.store, at.ReplicaID, at.Gen)
+	duty := placement.DutyOf(want, n.placement.actual[want.ID], n.store, at.ReplicaID, at.Gen)
 	if duty.Remove {
 		n.remove(want.ID, at.ReplicaID)
 		return
@@ -166,7 +167,7 @@ func (n *node) changed(e replica.Event) {
 	want := n.placement.wanted[e.Shard]
 	want.ID = e.Shard
 	n.c.logf("%s tells that shard %d has come to generation %d under %d: %+v", n, e.Shard, e.Gen, e.Term, e.Conf)
-	n.placement.untold[e.Shard] = control.ActualOf(want, n.placement.actual[e.Shard], e.Term, e.Gen, e.Conf.Voters, e.Conf.Learners)
+	n.placement.untold[e.Shard] = placement.ActualOf(want, n.placement.actual[e.Shard], e.Term, e.Gen, e.Conf.Voters, e.Conf.Learners)
 	delay := n.c.between(millisecond, 50*millisecond)
 	if n.c.chance(5) {
 		n.c.count(ToldLate)

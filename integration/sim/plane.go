@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 const (
@@ -274,9 +275,9 @@ func (p *plane) govern(c *cluster) {
 		if c.cfg.Regions {
 			p.observeStandbys(c, &view)
 		}
-		plan, transfers := control.Place(view), control.BalanceLeaders(view)
+		plan, transfers := placement.Place(view), placement.BalanceLeaders(view)
 		if c.cfg.Seed%6 == 3 && !c.cfg.Quiet { // half of the random runs that start with three nodes
-			transfers = control.PackLeaders(view)
+			transfers = placement.PackLeaders(view)
 		}
 		// The decision is carried out after a delay, even if the controller has changed by then.
 		delay := c.between(millisecond, 200*millisecond)
@@ -301,7 +302,7 @@ func (p *plane) age(c *cluster, view control.View) {
 	}
 }
 
-func (p *plane) carryOut(n *node, term *control.Term, view control.View, plan control.Plan, transfers []control.Transfer) {
+func (p *plane) carryOut(n *node, term *control.Term, view control.View, plan placement.Plan, transfers []placement.Transfer) {
 	s := p.reach(n)
 	if s == nil {
 		return

@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
@@ -125,7 +126,7 @@ func (p *plane) advanceRegions(n *node, view control.View) {
 			view.Actual[s.ID] = control.Actual{Gen: s.Gen, Voters: s.Replicas}
 		}
 	}
-	if next, changed := control.AdvanceRegions(view, voters, n.c.trueMS()); changed {
+	if next, changed := placement.AdvanceRegions(view, voters, n.c.trueMS()); changed {
 		if s := p.reach(n); s != nil {
 			p.putRegions(n.c, s.plane, next)
 		}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 // splitAutomatically lets whichever node is the controller start the splits that its policy calls for.

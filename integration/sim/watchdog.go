@@ -3,8 +3,8 @@ package sim
 import (
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/slowness"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 // stallTimeout is how long a peer's sync may be pending before the peer is suspected, as in package peer.

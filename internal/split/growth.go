@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 // foundingTime is how long nodes that join an unused cluster still count as its founders. The Helm chart adds all but three that way.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 func TestAHoldLastsAMinuteAfterItsRenewal(t *testing.T) {

@@ -22,8 +22,6 @@ type ControllerConfig struct {
 	// Plane that is also a RecordPlane and a RegionsWatcher.
 	Locality Locality
 	CaughtUp func(context.Context, View) map[uint32][]uint64
-	// MayLead reports whether a store may receive leaderships; see StoreView.Unfit. By default every store may.
-	MayLead func(store string) bool
 }
 
 // NewController returns a Controller. Call Run to start it.
@@ -41,7 +39,6 @@ func NewController(cfg ControllerConfig) *Controller {
 		PackLeaders: cfg.PackLeaders,
 		Locality:    cfg.Locality,
 		CaughtUp:    cfg.CaughtUp,
-		MayLead:     cfg.MayLead,
 	})
 }
 

@@ -3,7 +3,8 @@ package admin
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -15,7 +16,7 @@ import (
 func (r *Rescue) Dir() *datadir.Dir                { return r.dir }
 func (r *Rescue) Engine() store.Engine             { return r.engine }
 func (r *Rescue) Replicas() []replica.ReplicaState { return r.replicas }
-func (r *Rescue) Remains() control.Remains         { return r.remains }
+func (r *Rescue) Remains() etcdplane.Remains       { return r.remains }
 
 func (r *Rescue) RescueControl(ctx context.Context) ([]control.Shard, error) {
 	return r.rescueControl(ctx)

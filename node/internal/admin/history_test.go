@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 

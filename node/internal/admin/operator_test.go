@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 // scene is a cluster of n1 to n4 with stores s1 to s4; s0 is n1's store of before. Each of the shards is on three of them.

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/nodeerr"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -36,9 +37,9 @@ type Rescue struct {
 	slots  *shard.Map
 	// replicas are the local replicas that can be rescued, and remains is the cluster state in the local etcd member.
 	replicas []replica.ReplicaState
-	remains  control.Remains
+	remains  etcdplane.Remains
 	// lost holds the shards without such a replica, with what is known locally about their replica ids.
-	lost map[uint32]control.Survivor
+	lost map[uint32]etcdplane.Survivor
 	// issued is the highest fencing or incarnation number of any local replica.
 	issued uint64
 	// fork is the latest fork among their event logs.
@@ -124,7 +125,7 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 	if r.slots, err = hosted.LoadMap(r.engine); err != nil {
 		return err
 	}
-	holds, err := control.HoldsMember(r.dir.EtcdDir())
+	holds, err := etcdplane.HoldsMember(r.dir.EtcdDir())
 	if err != nil {
 		return err
 	}
@@ -137,7 +138,7 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 	case !holds:
 		r.Found.Refused = "it has no member of the control plane; only a node that has one can be rescued"
 	default:
-		r.remains, err = control.ReadRemains(ctx, r.memberConfig())
+		r.remains, err = etcdplane.ReadRemains(ctx, r.memberConfig())
 		if err != nil && !errors.Is(err, control.ErrRemoved) {
 			return err
 		}
@@ -152,9 +153,9 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 }
 
 // memberConfig configures the local etcd member so that no other node can reach it.
-func (r *Rescue) memberConfig() control.ServerConfig {
+func (r *Rescue) memberConfig() etcdplane.ServerConfig {
 	ident := r.dir.Ident()
-	return control.ServerConfig{
+	return etcdplane.ServerConfig{
 		Dir: r.dir.EtcdDir(), Name: control.MemberName(ident.Name, ident.StoreUUID), Token: ident.ClusterID,
 		OnFatal: r.fatal, Logger: r.logger,
 	}
@@ -178,7 +179,7 @@ func (r *Rescue) refuseMember(err error) string {
 
 // inspect fills in r.Found by comparing the control plane's placement with the replicas on this disk.
 func (r *Rescue) inspect() error {
-	r.Found.Others, r.Found.Shards, r.replicas, r.lost = []RescueStore{}, []RescueShard{}, nil, map[uint32]control.Survivor{}
+	r.Found.Others, r.Found.Shards, r.replicas, r.lost = []RescueStore{}, []RescueShard{}, nil, map[uint32]etcdplane.Survivor{}
 	names := map[string]string{}
 	for _, s := range r.remains.View.Stores {
 		names[s.UUID] = s.Name
@@ -229,7 +230,7 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 		err = errors.New("it has no replica here")
 	}
 	if err != nil {
-		found.Lost, r.lost[shard] = err.Error(), control.Survivor{}
+		found.Lost, r.lost[shard] = err.Error(), etcdplane.Survivor{}
 		return found, nil
 	}
 	conf := state.Conf()
@@ -239,7 +240,7 @@ func (r *Rescue) inspectShard(shard uint32, names map[string]string) (RescueShar
 	}
 	found.Replica, found.LogEnd, found.Commit, found.Applied = state.ID, state.LogEnd(), state.Commit(), state.Applied()
 	if err := state.CanBeSole(); err != nil {
-		found.Lost, r.lost[shard] = err.Error(), control.Survivor{Gen: state.Gen(), LastRID: state.LastID()}
+		found.Lost, r.lost[shard] = err.Error(), etcdplane.Survivor{Gen: state.Gen(), LastRID: state.LastID()}
 		return found, nil
 	}
 	r.replicas = append(r.replicas, state)
@@ -306,11 +307,11 @@ func (r *Rescue) Possible(acceptLost bool) error {
 
 // rescueControl makes the local etcd member the whole control plane, and returns the new placement of the shards.
 func (r *Rescue) rescueControl(ctx context.Context) ([]control.Shard, error) {
-	left := control.Rescue{Store: r.Found.Store, Replicas: maps.Clone(r.lost), Splits: r.slots.Splits()}
+	left := etcdplane.Rescue{Store: r.Found.Store, Replicas: maps.Clone(r.lost), Splits: r.slots.Splits()}
 	for _, state := range r.replicas {
-		left.Replicas[state.Shard] = control.Survivor{RID: state.ID, Gen: state.Gen(), LastRID: state.LastID()}
+		left.Replicas[state.Shard] = etcdplane.Survivor{RID: state.ID, Gen: state.Gen(), LastRID: state.LastID()}
 	}
-	return control.RescueMember(ctx, r.memberConfig(), left)
+	return etcdplane.RescueMember(ctx, r.memberConfig(), left)
 }
 
 // rescueShards makes the local replica of each shard its only voter, recreating lost shards first.

@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/testtier"
 	"github.com/carillon-scheduler/carillon/node"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -39,11 +40,11 @@ func lastOfThree(t *testing.T, change func(ident node.Ident, plane control.Plane
 	d, err := node.OpenDataDir(path, "n3")
 	ok(t, err)
 	ident, quiet := d.Ident(), slog.New(slog.DiscardHandler)
-	server, err := control.StartServer(t.Context(), control.ServerConfig{
+	server, err := etcdplane.StartServer(t.Context(), etcdplane.ServerConfig{
 		Dir: d.EtcdDir(), Name: control.MemberName("n3", ident.StoreUUID), Token: ident.ClusterID, Logger: quiet,
 	})
 	ok(t, err)
-	plane, err := control.NewEtcd(control.EtcdConfig{Server: server, Logger: quiet})
+	plane, err := etcdplane.NewEtcd(etcdplane.EtcdConfig{Server: server, Logger: quiet})
 	ok(t, err)
 	stores := []string{"a", "b", ident.StoreUUID}
 	for i, uuid := range stores {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/objstore"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 // recordTimeout limits how long an outage of the control plane delays a round of a node that has its history.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/clock"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/export"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )

@@ -12,8 +12,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -77,7 +78,7 @@ func (p *Placement) Changed(shard uint32, term, gen uint64, conf replica.Conf) {
 	p.update(func() {
 		want := p.desired[shard]
 		want.ID = shard
-		p.unpublished[shard] = control.ActualOf(want, p.actual[shard], term, gen, conf.Voters, conf.Learners)
+		p.unpublished[shard] = placement.ActualOf(want, p.actual[shard], term, gen, conf.Voters, conf.Learners)
 	})
 }
 
@@ -182,7 +183,7 @@ func (p *Placement) reconcile(ctx context.Context) error {
 
 func (p *Placement) reconcileShard(ctx context.Context, want control.Shard, actual control.Actual) error {
 	current, _ := p.local.Host.StatusOf(want.ID)
-	duty := control.DutyOf(want, actual, p.local.Store, current.ReplicaID, current.Gen)
+	duty := placement.DutyOf(want, actual, p.local.Store, current.ReplicaID, current.Gen)
 	if duty.Remove {
 		p.logger.Info("removing a replica that is no longer placed on this node", "shard", want.ID, "replica", current.ReplicaID)
 		delete(p.applied, want.ID)

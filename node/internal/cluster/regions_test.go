@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 func TestStandbysCountOnlyWhileASwitchoverMovesTheVotes(t *testing.T) {

@@ -7,7 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
@@ -78,7 +79,7 @@ func TestBalancingGivesNoLeadershipToAStalledDisk(t *testing.T) {
 		synctest.Wait()
 		for _, controller := range []*pairedNode{a, b} {
 			transfers := &Transfers{Watchdog: &Watchdog{Peers: controller.gossip.peers, StalledDisks: controller.StalledDisks}}
-			err := transfers.MoveForBalance(t.Context(), control.Transfer{Shard: 1, From: "b", To: "a"})
+			err := transfers.MoveForBalance(t.Context(), placement.Transfer{Shard: 1, From: "b", To: "a"})
 			if err == nil || !strings.Contains(err.Error(), "stalls") {
 				t.Errorf("controller %s: got %v", controller.status.Store, err)
 			}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -118,7 +118,7 @@ func (tr *Transfers) Move(ctx context.Context, from string, handovers []*cluster
 const moveTimeout = 2 * time.Second
 
 // MoveForBalance transfers a leadership to balance the load. It refuses a target that has become unfit since the plan was made.
-func (tr *Transfers) MoveForBalance(ctx context.Context, t control.Transfer) error {
+func (tr *Transfers) MoveForBalance(ctx context.Context, t placement.Transfer) error {
 	if err := tr.Watchdog.CheckMayLead(t.To); err != nil {
 		return fmt.Errorf("hand over shard %d: %w", t.Shard, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 // IsBackedUp reports whether an access record belongs in a backup. The signing key does not, because a restored cluster must reject the

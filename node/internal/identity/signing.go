@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 // Keys of the access records. Their values are JSON, and the types in this file are their stored format.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

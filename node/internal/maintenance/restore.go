@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -18,21 +18,13 @@ import (
 // The shards hold copies of the slot map and of all settings. This file writes them back to a control plane that is behind the
 // shards: because its directory was lost or restored from an older backup, or because a rescued member had lagged.
 
-// restorablePlane is a control plane that keeps its data apart from the shards. The one in memory cannot lose any.
-type restorablePlane interface {
-	control.RecordPlane
-	RestoreMap(ctx context.Context, m *control.Map, store string) (bool, error)
-	RestoreSettings(ctx context.Context, applied []control.Setting) ([]control.RestoredSetting, error)
-	ReissueSetting(ctx context.Context, s control.Setting, floor uint64) (bool, error)
-}
-
 // shardViewer calls fn with the rows of a local replica.
 type shardViewer func(shard uint32, fn func(fsm.Reader) error) error
 
 // RestoreControlPlane rebuilds what the control plane of a single node lacks. It runs before the API is served, so that no
 // caller sees or changes the incomplete state.
 func RestoreControlPlane(ctx context.Context, controlPlane control.Plane, local *hosted.Shards, clusterID string, logger *slog.Logger) error {
-	plane, ok := controlPlane.(restorablePlane)
+	plane, ok := controlPlane.(control.Restorer)
 	if !ok {
 		return nil
 	}
@@ -86,7 +78,7 @@ func mapOfSingleNode(local *hosted.Shards, current *shard.Map, clusterID string)
 
 // restoreSettings gives the control plane the settings that the shards have applied and it lacks.
 func restoreSettings(ctx context.Context, plane control.Plane, view shardViewer, shards []uint32, logger *slog.Logger) error {
-	restorable, ok := plane.(restorablePlane)
+	restorable, ok := plane.(control.Restorer)
 	if !ok {
 		return nil
 	}

@@ -19,8 +19,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -39,7 +39,7 @@ type Settings struct {
 	// KeyLimits follows the control plane while Run is running.
 	KeyLimits KeyLimits
 
-	plane    control.Plane
+	plane    control.FullPlane
 	shards   *shard.LiveMap
 	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	view     shardViewer
@@ -57,7 +57,7 @@ type Settings struct {
 }
 
 // NewSettings returns the settings of the cluster whose control plane is plane.
-func NewSettings(plane control.Plane, local *hosted.Shards, proposer shard.Proposer, failures *Failures, logger *slog.Logger) *Settings {
+func NewSettings(plane control.FullPlane, local *hosted.Shards, proposer shard.Proposer, failures *Failures, logger *slog.Logger) *Settings {
 	return &Settings{
 		plane: plane, shards: local.Map, doAll: proposer.DoAll, view: local.Snapshot, now: local.Clock.Now, logger: logger,
 		wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{}, failures: failures,
@@ -237,7 +237,7 @@ func isMissing(one control.Setting, applied, floor uint64) bool {
 // reissue gives settings a version above a shard's floor, so that the shard accepts them when the watch reports the change. They
 // were written while a recovered control plane lacked the floor.
 func (s *Settings) reissue(ctx context.Context, settings []control.Setting, floor uint64) error {
-	plane, ok := s.plane.(restorablePlane)
+	plane, ok := s.plane.(control.Restorer)
 	if !ok {
 		return nil
 	}

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/store"
 
@@ -79,7 +79,7 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 
 // brokenWatch is a control plane whose watch of the settings ends with err.
 type brokenWatch struct {
-	control.Plane
+	control.FullPlane
 	err error
 }
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -21,12 +21,6 @@ const (
 	// forgetLevel is the state machine level that has the command ForgetSettings.
 	forgetLevel = 4
 )
-
-// tombstonePlane is a control plane that can remove tombstones. control.Plane is released, and cannot gain methods.
-type tombstonePlane interface {
-	control.RecordPlane
-	RemoveTombstone(ctx context.Context, s control.Setting) error
-}
 
 // Tombstones removes deleted settings from the shards and then from the control plane, as ADR 0059 describes. The leader of the first
 // shard does the work. Every step can be repeated, also by two nodes at once.
@@ -48,19 +42,18 @@ func (ts *Tombstones) RemoveExpired(parent context.Context) {
 	s := ts.Settings
 	cutoffMS := s.now() - tombstoneRetention.Milliseconds()
 	s.KeyLimits.prune(cutoffMS)
-	plane, ok := s.plane.(tombstonePlane)
-	if !ok || !s.leads(s.shards.Shards()[0]) {
+	if !s.leads(s.shards.Shards()[0]) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(parent, tombstoneInterval)
 	defer cancel()
-	_, err := shard.WithMap(s.shards, func(m *shard.Map) (struct{}, error) { return struct{}{}, ts.collect(ctx, plane, m.Shards(), cutoffMS) })
+	_, err := shard.WithMap(s.shards, func(m *shard.Map) (struct{}, error) { return struct{}{}, ts.collect(ctx, m.Shards(), cutoffMS) })
 	if err != nil {
 		s.failures.report(parent, workSettings, "could not remove the tombstones of deleted settings; will retry", "error", err)
 	}
 }
 
-func (ts *Tombstones) collect(ctx context.Context, plane tombstonePlane, shards []uint32, cutoffMS int64) error {
+func (ts *Tombstones) collect(ctx context.Context, shards []uint32, cutoffMS int64) error {
 	all, err := ts.Settings.listAll(ctx)
 	expired, floor := expiredTombstones(all, cutoffMS)
 	if err != nil || len(expired) == 0 {
@@ -69,7 +62,7 @@ func (ts *Tombstones) collect(ctx context.Context, plane tombstonePlane, shards 
 	if ready, err := ts.everyShard(ctx, shards, mayForget); err != nil || !ready {
 		return err
 	}
-	if err := control.RaiseSettingsFloor(ctx, plane, floor); err != nil {
+	if err := control.RaiseSettingsFloor(ctx, ts.Settings.plane, floor); err != nil {
 		return err
 	}
 	// New settings now start above the floor. A shard must have the older ones before it begins to refuse them.
@@ -80,7 +73,7 @@ func (ts *Tombstones) collect(ctx context.Context, plane tombstonePlane, shards 
 		return err
 	}
 	for batch := range slices.Chunk(expired, settingsBatch) {
-		if err := ts.remove(ctx, plane, shards, batch); err != nil {
+		if err := ts.remove(ctx, shards, batch); err != nil {
 			return err
 		}
 	}
@@ -123,7 +116,7 @@ func hasAllUpTo(r fsm.Reader, all []control.Setting, floor uint64) bool {
 }
 
 // remove changes the control plane last, so that the next collection finds what an interrupted one has left.
-func (ts *Tombstones) remove(ctx context.Context, plane tombstonePlane, shards []uint32, batch []control.Setting) error {
+func (ts *Tombstones) remove(ctx context.Context, shards []uint32, batch []control.Setting) error {
 	cmds := make([]shard.Command, len(shards))
 	for i, id := range shards {
 		cmds[i] = shard.Command{Shard: id, Command: forgetCommand(batch)}
@@ -134,7 +127,7 @@ func (ts *Tombstones) remove(ctx context.Context, plane tombstonePlane, shards [
 		}
 	}
 	for _, one := range batch {
-		if err := plane.RemoveTombstone(ctx, one); err != nil {
+		if err := ts.Settings.plane.RemoveTombstone(ctx, one); err != nil {
 			return fmt.Errorf("%s %q: %w", one.Kind(), one.Name(), err)
 		}
 	}

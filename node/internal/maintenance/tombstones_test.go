@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -37,7 +37,7 @@ func TestATombstoneStaysUntilEveryShardIsReady(t *testing.T) {
 	}}
 	expectKept := func(when string, want bool) {
 		t.Helper()
-		must(nil, ts.collect(ctx, plane, []uint32{1}, 1))
+		must(nil, ts.collect(ctx, []uint32{1}, 1))
 		if _, isKept, err := plane.GetSetting(ctx, control.Queue, "q"); err != nil || isKept != want {
 			t.Fatalf("%s: kept is %v; error: %v", when, isKept, err)
 		}

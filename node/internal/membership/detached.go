@@ -8,7 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
@@ -28,7 +29,7 @@ func (m *Member) Registered() bool { return !m.guard.startsDetached || m.registe
 
 // openDetached gives the node a client of the control plane that never connects.
 func (m *Member) openDetached() error {
-	remote, err := control.OpenRemote(control.RemoteConfig{
+	remote, err := etcdplane.OpenRemote(etcdplane.RemoteConfig{
 		Endpoints: []string{peerURL(m.cfg.Address)}, TLS: m.deps.TLSFiles(), Logger: m.logger,
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, errDetached },
 	})
@@ -53,7 +54,9 @@ func (m *Member) attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: members, TLS: m.deps.TLSFiles(), Dial: m.deps.Dial, Logger: m.logger})
+	remote, err := etcdplane.OpenRemote(etcdplane.RemoteConfig{
+		Endpoints: members, TLS: m.deps.TLSFiles(), Dial: m.deps.Dial, Logger: m.logger,
+	})
 	if err != nil {
 		return err
 	}

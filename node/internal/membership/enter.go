@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
@@ -172,7 +173,7 @@ func (m *Member) awaitMap(ctx context.Context) (*control.Map, error) {
 		}
 		m.deps.WaitFor(reason)
 		if err == nil && need > 0 && len(live) >= need && len(home) >= min(need, control.MaxReplicas) {
-			err = m.bootstrap(ctx, control.SeedStores(home))
+			err = m.bootstrap(ctx, placement.SeedStores(home))
 			if err == nil {
 				continue
 			}

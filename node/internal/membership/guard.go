@@ -9,8 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/lineage"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -49,7 +50,7 @@ func NewDiskGuard(
 	}
 	// A node with a stored etcd member must report its cluster from its first response on. Otherwise a wiped peer would mistake
 	// it for a new node, and form a second cluster with it.
-	holds, err := control.HoldsMember(dir.EtcdDir())
+	holds, err := etcdplane.HoldsMember(dir.EtcdDir())
 	dg.inCluster.Store(holds || dir.Ident().Formed)
 	dg.startsDetached = cfg.MayLackHome && !holds && dir.Ident().Formed && !cfg.Unregistered.Exists()
 	return dg, err
@@ -96,8 +97,8 @@ func (dg *DiskGuard) RefuseIfRolledBack(err error) error {
 		return dg.refuseAsOlder(replica.ErrLogBehind.Error())
 	case errors.Is(err, replica.ErrLogDiverged):
 		return dg.refuseAsDiverged(replica.ErrLogDiverged.Error())
-	case errors.Is(err, control.ErrMemberBehind):
-		return dg.refuseAsOlder(control.ErrMemberBehind.Error())
+	case errors.Is(err, etcdplane.ErrMemberBehind):
+		return dg.refuseAsOlder(etcdplane.ErrMemberBehind.Error())
 	case errors.Is(err, control.ErrRolledBack):
 		return dg.refuseAsOlder(err.Error())
 	}

@@ -17,7 +17,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -64,7 +65,7 @@ type Deps struct {
 	// TLSFiles returns the credentials with which etcd connects to other nodes. It is not called for a single node.
 	TLSFiles func() control.TLSFiles
 	// Dial makes those connections.
-	Dial control.DialFunc
+	Dial etcdplane.DialFunc
 	// EtcdFailed ends the process.
 	EtcdFailed func(error)
 	// Alive returns when the replica loop has made progress, or at once if it has not started.
@@ -89,11 +90,11 @@ type Member struct {
 
 	// etcd is nil while this node has no member, and remote then reaches the other members. A remote that is no longer needed is
 	// closed but stays in place, so that a caller who has just seen no member gets an error instead of nil.
-	etcd   atomic.Pointer[control.Server]
-	remote atomic.Pointer[control.Remote]
+	etcd   atomic.Pointer[etcdplane.Server]
+	remote atomic.Pointer[etcdplane.Remote]
 	// etcdPlane is plane, unless the node is in memory.
-	plane      control.Plane
-	etcdPlane  *control.Etcd
+	plane      control.FullPlane
+	etcdPlane  *etcdplane.Etcd
 	nodeID     atomic.Uint64
 	registered atomic.Bool
 	// regions is nil until the record has been read.
@@ -106,12 +107,12 @@ func NewMember(guard *DiskGuard, deps Deps) *Member {
 }
 
 // OpenPlane returns the client of the control plane that OpenControl has found.
-func (m *Member) OpenPlane() (_ control.Plane, err error) {
+func (m *Member) OpenPlane() (_ control.FullPlane, err error) {
 	if m.cfg.InMemory {
 		m.plane = control.NewMemory().Plane()
 		return m.plane, nil
 	}
-	m.etcdPlane, err = control.NewEtcd(control.EtcdConfig{Server: m.etcd.Load(), Remote: m.remote.Load(), Logger: m.logger})
+	m.etcdPlane, err = etcdplane.NewEtcd(etcdplane.EtcdConfig{Server: m.etcd.Load(), Remote: m.remote.Load(), Logger: m.logger})
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +199,7 @@ func (m *Member) OpenControl(ctx context.Context) error {
 	}
 	cfg := m.memberConfig()
 	if !m.cfg.Clustered() {
-		etcd, err := control.OpenServer(ctx, cfg)
+		etcd, err := etcdplane.OpenServer(ctx, cfg)
 		if err != nil {
 			return err
 		}
@@ -228,16 +229,16 @@ func (m *Member) OpenControl(ctx context.Context) error {
 }
 
 // dropMember stops an etcd member that was removed from its cluster, and moves its data aside so that a new one can start.
-func (m *Member) dropMember(etcd *control.Server) error {
+func (m *Member) dropMember(etcd *etcdplane.Server) error {
 	m.deps.ServeEtcd(nil)
 	m.etcd.Store(nil)
 	etcd.Close()
-	return control.SetAside(m.dir.EtcdDir())
+	return etcdplane.SetAside(m.dir.EtcdDir())
 }
 
-func (m *Member) memberConfig() control.ServerConfig {
+func (m *Member) memberConfig() etcdplane.ServerConfig {
 	ident := m.dir.Ident()
-	cfg := control.ServerConfig{
+	cfg := etcdplane.ServerConfig{
 		Dir: m.dir.EtcdDir(), Name: control.MemberName(m.cfg.Name, ident.StoreUUID), Token: ident.ClusterID,
 		ClientSocket: m.cfg.EtcdSocket, Dial: m.deps.Dial, OnFatal: m.deps.EtcdFailed, Logger: m.logger,
 	}
@@ -248,7 +249,7 @@ func (m *Member) memberConfig() control.ServerConfig {
 }
 
 // runMember makes a started etcd server this node's member, and returns when it can serve.
-func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
+func (m *Member) runMember(ctx context.Context, etcd *etcdplane.Server) error {
 	m.etcd.Store(etcd)
 	if m.cfg.Clustered() {
 		m.deps.ServeEtcd(etcd.PeerHandler())
@@ -266,16 +267,16 @@ func (m *Member) runMember(ctx context.Context, etcd *control.Server) error {
 //
 // The member list that a joining node receives is out of date if another node joins in the meantime. etcd then refuses to start
 // before it has stored anything, and openMember requests to join again.
-func (m *Member) openMember(ctx context.Context, cfg control.ServerConfig) (*control.Server, error) {
+func (m *Member) openMember(ctx context.Context, cfg etcdplane.ServerConfig) (*etcdplane.Server, error) {
 	for attempt := 1; ; attempt++ {
 		if err := m.admit(ctx, &cfg); err != nil || m.remote.Load() != nil {
 			return nil, err
 		}
-		server, err := control.OpenServer(ctx, cfg)
+		server, err := etcdplane.OpenServer(ctx, cfg)
 		if err == nil {
 			return server, nil
 		}
-		holds, holdsErr := control.HoldsMember(cfg.Dir)
+		holds, holdsErr := etcdplane.HoldsMember(cfg.Dir)
 		if holdsErr != nil || holds || cfg.InitialCluster == "" || attempt == joinAttempts {
 			return nil, errors.Join(err, holdsErr)
 		}
@@ -288,8 +289,8 @@ func (m *Member) openMember(ctx context.Context, cfg control.ServerConfig) (*con
 
 // admit takes the node through the start gate unless it already has a stored etcd member. If the node joins a cluster, admit
 // updates cfg, and sets m.remote if the node is not to run a member.
-func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
-	holds, err := control.HoldsMember(cfg.Dir)
+func (m *Member) admit(ctx context.Context, cfg *etcdplane.ServerConfig) error {
+	holds, err := etcdplane.HoldsMember(cfg.Dir)
 	if err != nil || holds {
 		return err
 	}
@@ -309,7 +310,7 @@ func (m *Member) admit(ctx context.Context, cfg *control.ServerConfig) error {
 	if joined.initialCluster != "" {
 		return nil
 	}
-	remote, err := control.OpenRemote(control.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
+	remote, err := etcdplane.OpenRemote(etcdplane.RemoteConfig{Endpoints: joined.members, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
 	m.remote.Store(remote)
 	return err
 }
@@ -323,7 +324,7 @@ func (m *Member) Members() control.Membership {
 }
 
 // awaitMember returns when this node's member can serve. While it waits, it looks for members that have moved or been replaced.
-func (m *Member) awaitMember(ctx context.Context, etcd *control.Server) error {
+func (m *Member) awaitMember(ctx context.Context, etcd *etcdplane.Server) error {
 	if !m.cfg.Clustered() {
 		return etcd.Ready(ctx)
 	}
@@ -342,7 +343,7 @@ func (m *Member) awaitMember(ctx context.Context, etcd *control.Server) error {
 
 // findMovedMembers probes the configured and the recorded addresses until ctx ends, and tells etcd where each node of this
 // cluster responds. Nodes are recognised by their stores, not by their names or positions in --peers.
-func (m *Member) findMovedMembers(ctx context.Context, etcd *control.Server) {
+func (m *Member) findMovedMembers(ctx context.Context, etcd *etcdplane.Server) {
 	logged := time.Now()
 	for loop.Sleep(ctx, probeEvery) == nil {
 		s := m.guard.surveyPeers(ctx, m.guard.knownAddrs(etcd.LocalMembers()))

@@ -5,7 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
@@ -87,7 +88,7 @@ func (m *Member) isHome() bool {
 
 // leadFromHome hands etcd's leadership to the home region whenever this node has it outside, so that removing its member causes no
 // election. It runs until ctx ends.
-func (m *Member) leadFromHome(ctx context.Context, etcd *control.Server) error {
+func (m *Member) leadFromHome(ctx context.Context, etcd *etcdplane.Server) error {
 	for loop.NextTick(ctx, movingEvery) {
 		if m.isHome() {
 			continue
@@ -103,7 +104,7 @@ func (m *Member) leadFromHome(ctx context.Context, etcd *control.Server) error {
 
 // watchRemoval returns control.ErrRemoved if this node's member was removed, and so were all the others that could have told it. It
 // returns nil when ctx ends.
-func (m *Member) watchRemoval(ctx context.Context, etcd *control.Server) error {
+func (m *Member) watchRemoval(ctx context.Context, etcd *etcdplane.Server) error {
 	for loop.NextTick(ctx, movingEvery) {
 		if etcd.ReachesLeader() {
 			continue

@@ -10,7 +10,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
@@ -52,7 +53,7 @@ func (m *Member) followRole(ctx context.Context) error {
 }
 
 // maintainMember records the member's current address in etcd, and then promotes the member to a voter once the cluster needs it.
-func (m *Member) maintainMember(ctx context.Context, etcd *control.Server) error {
+func (m *Member) maintainMember(ctx context.Context, etcd *etcdplane.Server) error {
 	for {
 		err := etcd.SetPeerURL(ctx)
 		if err == nil {
@@ -76,7 +77,7 @@ func (m *Member) isNextVoter(members []control.Member) bool {
 
 // stepDown connects the control plane client to the other members, and discards this node's member, which has been removed. The
 // store's lease belongs to the cluster and is unaffected.
-func (m *Member) stepDown(etcd *control.Server) error {
+func (m *Member) stepDown(etcd *etcdplane.Server) error {
 	remote, err := m.dialOtherMembers(etcd)
 	if err != nil {
 		return err
@@ -87,13 +88,13 @@ func (m *Member) stepDown(etcd *control.Server) error {
 }
 
 // dialOtherMembers returns a client of all members but this node's own.
-func (m *Member) dialOtherMembers(etcd *control.Server) (*control.Remote, error) {
+func (m *Member) dialOtherMembers(etcd *etcdplane.Server) (*etcdplane.Remote, error) {
 	cfg := m.memberConfig()
 	var endpoints []string
 	for _, other := range without(etcd.LocalMembers(), cfg.Name) {
 		endpoints = append(endpoints, other.PeerURL)
 	}
-	return control.OpenRemote(control.RemoteConfig{Endpoints: endpoints, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
+	return etcdplane.OpenRemote(etcdplane.RemoteConfig{Endpoints: endpoints, TLS: cfg.TLS, Dial: cfg.Dial, Logger: m.logger})
 }
 
 // standBy waits until the control plane has too few members or needs one in this node's zone, and then starts one on this node. It
@@ -160,7 +161,7 @@ func (m *Member) isGone(ctx context.Context) bool {
 
 // joinAsMember asks the other members to admit this running node, and opens its etcd member. If that fails after the member has
 // stored data, it resumes at the node's next start.
-func (m *Member) joinAsMember(ctx context.Context, others []control.Member) (*control.Server, error) {
+func (m *Member) joinAsMember(ctx context.Context, others []control.Member) (*etcdplane.Server, error) {
 	joined, err := m.requestJoin(ctx, peersOf(others))
 	switch {
 	case err != nil:
@@ -170,11 +171,11 @@ func (m *Member) joinAsMember(ctx context.Context, others []control.Member) (*co
 	}
 	cfg := m.memberConfig()
 	cfg.InitialCluster = joined.initialCluster
-	return control.OpenServer(ctx, cfg)
+	return etcdplane.OpenServer(ctx, cfg)
 }
 
 // stepUp waits until a new member can serve, and then moves the control plane client to it.
-func (m *Member) stepUp(ctx context.Context, etcd *control.Server) error {
+func (m *Member) stepUp(ctx context.Context, etcd *etcdplane.Server) error {
 	if err := m.runMember(ctx, etcd); err != nil {
 		return err
 	}

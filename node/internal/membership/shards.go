@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
@@ -26,7 +26,7 @@ func (m *Member) checkHolding(ctx context.Context, h control.Holding) error {
 	if h.Origin == "" && !m.cfg.Clustered() {
 		return nil
 	}
-	registry, err := control.ReadRegistry(ctx, m.registryPlane())
+	registry, err := control.ReadRegistry(ctx, m.plane)
 	if err != nil {
 		return err
 	}
@@ -36,14 +36,12 @@ func (m *Member) checkHolding(ctx context.Context, h control.Holding) error {
 	return registry.CheckReplacement(ctx, m.plane, h)
 }
 
-func (m *Member) registryPlane() control.RegistryPlane { return m.plane.(control.RegistryPlane) }
-
 // registerShards registers the shards that this store brings, if any, and makes them part of the cluster's history.
 func (m *Member) registerShards(ctx context.Context) error {
 	if !m.cfg.Unregistered.Exists() {
 		return nil
 	}
-	registry, err := control.RegisterShards(ctx, m.registryPlane(), m.holding())
+	registry, err := control.RegisterShards(ctx, m.plane, m.holding())
 	if err != nil {
 		return fmt.Errorf("register the shards in %s: %w", m.dir, err)
 	}
@@ -63,7 +61,7 @@ func (m *Member) registerShards(ctx context.Context) error {
 		}
 		ends[r.Shard] = meta.EventOffset
 	}
-	if err := consumers.Cap(ctx, m.registryPlane(), local.Map.Current(), ends); err != nil {
+	if err := consumers.Cap(ctx, m.plane, local.Map.Current(), ends); err != nil {
 		return err
 	}
 	if err := maintenance.MergeSettings(ctx, m.plane, local); err != nil {

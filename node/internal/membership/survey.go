@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/lineage"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -95,7 +96,7 @@ func (dg *DiskGuard) CheckWithPeers(ctx context.Context, waitFor func(reason str
 	if dg.startsDetached {
 		return dg.checkSurvey(dg.surveyPeers(ctx, dg.knownAddrs(nil)))
 	}
-	members, err := control.StoredMembers(dg.dir.EtcdDir())
+	members, err := etcdplane.StoredMembers(dg.dir.EtcdDir())
 	if err != nil {
 		return err
 	}

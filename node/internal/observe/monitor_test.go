@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
@@ -66,7 +66,7 @@ func TestExpanderWatch(t *testing.T) {
 
 // faultyPlane is a control plane with configurable alarms and a configurable error from Map.
 type faultyPlane struct {
-	control.Plane
+	control.FullPlane
 	alarms []string
 	mapErr error
 }
@@ -79,7 +79,7 @@ func (p *faultyPlane) Map(ctx context.Context) (*control.Map, error) {
 	if p.mapErr != nil {
 		return nil, p.mapErr
 	}
-	return p.Plane.Map(ctx)
+	return p.FullPlane.Map(ctx)
 }
 
 // newControlMonitor returns a monitor whose node and control plane have the same map of two shards.
@@ -96,7 +96,7 @@ func newControlMonitor(t *testing.T) (*Monitor, *faultyPlane) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plane := &faultyPlane{Plane: memory}
+	plane := &faultyPlane{FullPlane: memory}
 	return &Monitor{
 		Plane: plane, Local: &hosted.Shards{Map: shard.NewLiveMap(slots)},
 		Alarms: alarm.NewBoard(slog.New(slog.DiscardHandler), func() int64 { return 1 }),
@@ -122,10 +122,9 @@ func TestASplitThatStaysUnpublishedRaisesAnAlarm(t *testing.T) {
 		mo.Local.Map.Publish(next)
 		wantAlarms(mapLagChecks, 0)
 		wantAlarms(2, 1)
-		records := plane.Plane.(control.SplitPlane)
-		r, _, err := records.GetSplit(t.Context())
+		r, _, err := plane.GetSplit(t.Context())
 		r.Split, r.Phase = s, backend.SplitRetiring
-		if err := errors.Join(err, records.PutSplit(t.Context(), r)); err != nil {
+		if err := errors.Join(err, plane.PutSplit(t.Context(), r)); err != nil {
 			t.Fatal(err)
 		}
 	}

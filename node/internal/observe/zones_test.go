@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 func TestAZoneWithAMajorityIsReported(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

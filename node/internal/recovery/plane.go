@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
@@ -18,8 +19,8 @@ import (
 
 // Plane is a new control plane in a data directory. It has one member, which no other node can reach until the node starts on it.
 type Plane struct {
-	*control.Etcd
-	server *control.Server
+	*etcdplane.Etcd
+	server *etcdplane.Server
 	dir    *datadir.Dir
 	logger *slog.Logger
 }
@@ -27,13 +28,13 @@ type Plane struct {
 // StartPlane starts an empty control plane in a directory that has none. fatal reports a failure of the disk and does not return.
 func StartPlane(ctx context.Context, dir *datadir.Dir, node string, fatal func(error), logger *slog.Logger) (*Plane, error) {
 	ident := dir.Ident()
-	server, err := control.StartServer(ctx, control.ServerConfig{
+	server, err := etcdplane.StartServer(ctx, etcdplane.ServerConfig{
 		Dir: dir.EtcdDir(), Name: control.MemberName(node, ident.StoreUUID), Token: ident.ClusterID, OnFatal: fatal, Logger: logger,
 	})
 	if err != nil {
 		return nil, err
 	}
-	plane, err := control.NewEtcd(control.EtcdConfig{Server: server, Logger: logger})
+	plane, err := etcdplane.NewEtcd(etcdplane.EtcdConfig{Server: server, Logger: logger})
 	if err != nil {
 		server.Close()
 		return nil, err

@@ -10,8 +10,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/consumers"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"

@@ -7,7 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -90,9 +91,9 @@ func TestEveryCarriedKindSurvivesARestoreAndARescue(t *testing.T) {
 		must(t, err)
 	})
 	check("the first start", func(p *Plane) { must(t, ResumeRegions(ctx, p, "eu", discard)) })
-	_, err = control.RescueMember(ctx, control.ServerConfig{
+	_, err = etcdplane.RescueMember(ctx, etcdplane.ServerConfig{
 		Dir: dir.EtcdDir(), Name: control.MemberName("n1", ident.StoreUUID), Token: ident.ClusterID, OnFatal: fatal, Logger: discard,
-	}, control.Rescue{Store: ident.StoreUUID, Replicas: map[uint32]control.Survivor{1: {RID: 1}}})
+	}, etcdplane.Rescue{Store: ident.StoreUUID, Replicas: map[uint32]etcdplane.Survivor{1: {RID: 1}}})
 	must(t, err)
 	check("a rescue", func(*Plane) {})
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/control"
 )
 
 // cluster is a control plane in memory with a scripted view. Its one shard and its members are on the first three nodes.

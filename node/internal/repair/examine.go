@@ -7,7 +7,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/node/control"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -163,7 +164,7 @@ func (e *examination) judgeStandbys(view control.View, agreed backend.ReplicaVer
 
 func (e *examination) planRebuild(view control.View, node string, isStandby bool) {
 	shard, _ := view.Shard(e.report.Shard)
-	next, err := control.WithoutReplica(view, shard.ID, storeOf(view, slices.Concat(shard.Replicas, shard.Standbys), node))
+	next, err := placement.WithoutReplica(view, shard.ID, storeOf(view, slices.Concat(shard.Replicas, shard.Standbys), node))
 	if err != nil {
 		e.obstruct("the replica on %s differs from %s, but cannot be rebuilt now: %v", node, comparedWith(isStandby), err)
 		return

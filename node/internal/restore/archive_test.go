@@ -14,8 +14,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/restoreplan"
-	"github.com/carillon-scheduler/carillon/node/control"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
@@ -314,13 +315,13 @@ func TestTheNewerVersionOfASettingWins(t *testing.T) {
 	dir, err := datadir.OpenExisting(options.DataDir)
 	must(t, err)
 	defer func() { must(t, dir.Close()) }()
-	server, err := control.StartServer(t.Context(), control.ServerConfig{
+	server, err := etcdplane.StartServer(t.Context(), etcdplane.ServerConfig{
 		Dir: dir.EtcdDir(), Name: control.MemberName("restored", dir.Ident().StoreUUID), Token: dir.Ident().ClusterID,
 		OnFatal: func(err error) { t.Error(err) }, Logger: options.Logger,
 	})
 	must(t, err)
 	defer server.Close()
-	plane, err := control.NewEtcd(control.EtcdConfig{Server: server, Logger: options.Logger})
+	plane, err := etcdplane.NewEtcd(etcdplane.EtcdConfig{Server: server, Logger: options.Logger})
 	must(t, err)
 	queues, err := plane.ListSettings(t.Context(), control.Queue)
 	if err != nil || len(queues) != 2 || queues[0].Version() != 2 || queues[1].Version() != 2 {

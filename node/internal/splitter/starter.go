@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/clock"
-	"github.com/carillon-scheduler/carillon/node/control"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 

@@ -143,7 +143,7 @@ SIM_FOR ?= 60s
 sim: ## Simulate clusters with injected faults and with lasting partitions, each with fresh seeds for SIM_FOR (60s)
 	SIM_FOR=$(SIM_FOR) $(GO) test -count=1 -timeout 24h -v -run 'TestSim$$|TestPartialPartitions$$' ./integration/sim $(SIM_ARGS)
 
-drills: drill-crashes drill-orders drill-production drill-disks drill-partitions drill-applications ## Run all the drills below
+drills: drill-crashes drill-orders drill-production drill-procedures drill-second-day drill-disks drill-partitions drill-applications ## Run all the drills below
 
 .PHONY: drill-crashes
 DRILL_FOR ?= 3m
@@ -152,6 +152,13 @@ drill-crashes: test-binary ## Run the crash and failover drills with fresh seeds
 
 drill-production: test-binary ## Create two regions with cluster init, and run the runbook's recoveries under load (needs minio)
 	CARILLON_TEST_ARCHIVE=s3 $(GO_TEST) -tags s3 -v -run '^TestProduction' ./integration
+
+.PHONY: drill-procedures drill-second-day
+drill-procedures: test-binary ## Run the manual's setup, rotations and node procedures as written, under load (needs minio, curl and openssl)
+	CARILLON_TEST_ARCHIVE=s3 $(GO_TEST) -tags s3 -v -run '^TestProcedures' ./integration
+
+drill-second-day: test-binary ## Take one cluster through renewals, replacements, a stalled disk and a blocked log (needs minio; skipped without root)
+	CARILLON_TEST_ARCHIVE=s3 $(GO_TEST) -tags s3,disks -v -run '^TestSecondDay$$' ./integration
 
 drill-disks: test-binary ## Cut the power of, fill and stall disks on loop devices (needs Linux and mkfs.ext4; skipped without root)
 	$(GO_TEST) -tags disks -v -run '^TestDisks' ./integration

@@ -23,6 +23,8 @@ type fleet struct {
 	nodes  []*server
 	// credentials are the options with which a client reaches a secured cluster.
 	credentials []client.Option
+	// transport does the same for the calls of anywhere.
+	transport http.RoundTripper
 }
 
 // newFleet prepares n nodes that name each other as peers; nothing is started.

@@ -23,15 +23,27 @@ const gettingStarted = "../docs/guides/getting-started.md"
 // fence is a fenced code block of a Markdown page.
 type fence struct{ language, text string }
 
+// sectionText returns the text under a heading of the second or third level.
+func sectionText(t *testing.T, page, section string) string {
+	t.Helper()
+	for _, level := range []string{"\n## ", "\n### "} {
+		if _, body, found := strings.Cut(readDoc(t, page), level+section+"\n"); found {
+			body, _, _ = strings.Cut(body, "\n## ")
+			body, _, _ = strings.Cut(body, level)
+			return body
+		}
+	}
+	t.Fatalf("%s has no section %q", page, section)
+	return ""
+}
+
 // fences returns the code blocks of a section. It fails unless there are exactly n, so that a new example cannot go untested.
 func fences(t *testing.T, page, section string, n int) (all []fence) {
 	t.Helper()
-	_, body, found := strings.Cut(readDoc(t, page), "\n## "+section+"\n")
-	body, _, _ = strings.Cut(body, "\n## ")
-	for _, m := range regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$").FindAllStringSubmatch(body, -1) {
+	for _, m := range regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$").FindAllStringSubmatch(sectionText(t, page, section), -1) {
 		all = append(all, fence{m[1], m[2]})
 	}
-	if !found || len(all) != n {
+	if len(all) != n {
 		t.Fatalf("%s has %d blocks in %q; this test expects %d: update it to run them all", page, len(all), section, n)
 	}
 	return all

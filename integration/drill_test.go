@@ -2,6 +2,7 @@ package integration
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -178,7 +179,7 @@ func (f *fleet) awaitLeaders(s *server, gone *server) {
 
 // anywhere is the fleet as one server: each call goes to the next node. A call to a node that is down fails.
 func (f *fleet) anywhere() *server {
-	to := &turns{base: newHTTPClient().Transport}
+	to := &turns{base: cmp.Or(f.transport, newHTTPClient().Transport)}
 	for _, s := range f.nodes {
 		to.addrs = append(to.addrs, s.addr)
 	}

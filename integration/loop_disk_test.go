@@ -60,18 +60,21 @@ func openFreeLoopDevice() (*os.File, error) {
 // loopDisk is an ext4 file system on a loop device of its own. Even if the test is killed, the mount ends with its namespace, the device
 // detaches itself, and the unlinked image is freed.
 type loopDisk struct {
-	t   *testing.T
-	dir string
+	t    *testing.T
+	dir  string
+	size int64
 	// device stays open, so that its number cannot pass to another file system.
 	device *os.File
 }
 
-func newLoopDisk(t *testing.T) *loopDisk {
-	d := &loopDisk{t: t, dir: t.TempDir()}
+func newLoopDisk(t *testing.T) *loopDisk { return newLoopDiskOfSize(t, loopDiskBytes) }
+
+func newLoopDiskOfSize(t *testing.T, size int64) *loopDisk {
+	d := &loopDisk{t: t, dir: t.TempDir(), size: size}
 	image, err := os.CreateTemp(d.dir, "image")
 	requireOK(t, err)
 	defer image.Close()
-	requireOK(t, image.Truncate(loopDiskBytes))
+	requireOK(t, image.Truncate(size))
 	if out, err := exec.Command("mkfs.ext4", "-q", "-b", "4096", "-m", "0", image.Name()).CombinedOutput(); err != nil {
 		t.Fatalf("mkfs.ext4: %v\n%s", err, out)
 	}
@@ -127,7 +130,7 @@ func (d *loopDisk) remount() {
 // fill allocates every free block. It writes none of them, so the image stays sparse.
 func (d *loopDisk) fill() {
 	err := d.use("filler", os.O_WRONLY|os.O_CREATE, func(filler *os.File) error {
-		return unix.Fallocate(int(filler.Fd()), 0, 0, loopDiskBytes)
+		return unix.Fallocate(int(filler.Fd()), 0, 0, d.size)
 	})
 	if !errors.Is(err, unix.ENOSPC) {
 		d.t.Fatalf("filling the disk ended with %v", err)

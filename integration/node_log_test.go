@@ -11,28 +11,25 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// serverWithLogPipe returns a server that is not started, whose log goes to a named pipe. The test holds both ends of the pipe.
+// serverWithLogPipe returns a server that is not started, whose log goes to a named pipe.
 func serverWithLogPipe(t *testing.T) (s *server, pipe int) {
-	path := filepath.Join(t.TempDir(), "log")
-	if err := syscall.Mkfifo(path, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	pipe, err := syscall.Open(path, os.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s = &server{
-		t: t, dir: t.TempDir(), addr: freeAddr(t), http: newHTTPClient(), args: []string{"--shards", "1", "--log-level", "debug"},
-		env: []string{"LOG_PIPE=" + path}, prelude: `exec 2>"$LOG_PIPE"`,
-	}
+	s = &server{t: t, dir: t.TempDir(), addr: freeAddr(t), http: newHTTPClient(), args: []string{"--shards", "1", "--log-level", "debug"}}
 	t.Cleanup(s.kill)
-	return s, pipe
+	return s, s.logToPipe()
 }
 
-func TestANodeWorksAndStopsWhileNobodyReadsItsLog(t *testing.T) {
-	parallel(t)
-	s, pipe := serverWithLogPipe(t)
-	defer syscall.Close(pipe)
+// logToPipe sends the log to a named pipe from the next start. The test holds both ends of the pipe.
+func (s *server) logToPipe() (pipe int) {
+	path := filepath.Join(s.t.TempDir(), "log")
+	requireOK(s.t, syscall.Mkfifo(path, 0o600))
+	pipe, err := syscall.Open(path, os.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC, 0)
+	requireOK(s.t, err)
+	s.env, s.prelude = append(s.env, "LOG_PIPE="+path), `exec 2>"$LOG_PIPE"`
+	return pipe
+}
+
+// fillPipe writes to a pipe until the next write would block.
+func fillPipe(t *testing.T, pipe int) {
 	var err error
 	for err == nil {
 		_, err = syscall.Write(pipe, []byte{'\n'})
@@ -40,6 +37,13 @@ func TestANodeWorksAndStopsWhileNobodyReadsItsLog(t *testing.T) {
 	if !errors.Is(err, syscall.EAGAIN) {
 		t.Fatalf("fill the pipe: %v", err)
 	}
+}
+
+func TestANodeWorksAndStopsWhileNobodyReadsItsLog(t *testing.T) {
+	parallel(t)
+	s, pipe := serverWithLogPipe(t)
+	defer syscall.Close(pipe)
+	fillPipe(t, pipe)
 	s.start()
 	if _, err := try(s.jobs().CreateJob, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)}}); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func (s *sourceKeys) visit(path, pkg string, node ast.Node) {
 			name := n.Names[i].Name
 			s.constants[[2]string{pkg, name}] = value
 			switch {
-			case pkg == "control" && strings.HasPrefix(name, "key"):
+			case pkg == "etcdplane" && strings.HasPrefix(name, "key"):
 				use("", value)
 			case (pkg == "control" || pkg == "recovery") && recordConstant.MatchString(name):
 				use("/records/", value)

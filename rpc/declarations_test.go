@@ -101,11 +101,14 @@ func widest(path fieldPath, n, maxBytes int) []byte {
 	for _, field := range slices.Backward(path[:len(path)-1]) {
 		data = protowire.AppendBytes(protowire.AppendTag(nil, field.Number(), protowire.BytesType), data)
 	}
+	if tenant := path[0].ContainingMessage().Fields().ByName("tenant"); tenant != nil { // without it, a handler may decode nothing
+		data = protowire.AppendString(protowire.AppendTag(data, tenant.Number(), protowire.BytesType), "acme")
+	}
 	return data
 }
 
 func TestNoRequestOfEmptyItemsTakesMoreThan512MiB(t *testing.T) {
-	testtier.Slow(t)
+	isFullTier := testtier.Size(false, true) // the small one has only the lists of messages, which grow most
 	s := newScene(t, 1)
 	allocated := func() uint64 {
 		var stats runtime.MemStats
@@ -125,13 +128,14 @@ func TestNoRequestOfEmptyItemsTakesMoreThan512MiB(t *testing.T) {
 		}
 		for _, path := range pathsIn(method.Input(), nil) {
 			field := path.last()
-			if field.Cardinality() != protoreflect.Repeated || tried[sizedField{field, maxBytes}] {
+			hasMessages := field.IsList() && field.Message() != nil
+			if field.Cardinality() != protoreflect.Repeated || !hasMessages && !isFullTier || tried[sizedField{field, maxBytes}] {
 				continue
 			}
 			tried[sizedField{field, maxBytes}] = true
 			// Just below the limit on values, and just below the limit on the memory of messages.
 			counts := []int{1_999_990}
-			if field.Message() != nil && !field.IsMap() && !decoded[field.Message()] {
+			if hasMessages && isFullTier && !decoded[field.Message()] {
 				size := reflect.TypeOf(typeOf(field.Message().FullName()).Zero().Interface()).Elem().Size()
 				if fitting := limits.MaxDecodedBytes/int(size) - 100; fitting < min(counts[0], maxBytes/2) {
 					counts, decoded[field.Message()] = append(counts, fitting), true

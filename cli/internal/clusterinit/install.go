@@ -36,6 +36,10 @@ func InstallCommand() *cmd.Command {
 	}
 }
 
+// installedLast are the files that are written after all others, in this order. The old authorities identify the old certificate as the
+// cluster's if the command is interrupted, and the configuration names the other files.
+var installedLast = []string{authorityFile, configFile}
+
 // installReport is the output of cluster install.
 type installReport struct {
 	Written []string `json:"written,omitempty"`
@@ -54,11 +58,8 @@ func install(c *cli.Context, print *output.Printer) error {
 		return fmt.Errorf("%w; nothing was installed", err)
 	}
 	r := installReport{Kept: kept}
-	// The configuration comes last, because it names the other files.
-	r.Written = slices.DeleteFunc(slices.Sorted(maps.Keys(changes)), func(name string) bool { return name == configFile })
-	if changes[configFile] != nil {
-		r.Written = append(r.Written, configFile)
-	}
+	r.Written = slices.Sorted(maps.Keys(changes))
+	slices.SortStableFunc(r.Written, func(a, b string) int { return slices.Index(installedLast, a) - slices.Index(installedLast, b) })
 	for _, name := range r.Written {
 		if err := installFile(u.installed.dir, name, changes[name]); err != nil {
 			return fmt.Errorf("%w; run the command again before you restart the node", err)

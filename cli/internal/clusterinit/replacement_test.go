@@ -4,9 +4,11 @@ package clusterinit
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"maps"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -136,6 +138,34 @@ func TestASkippedNodeCatchesUpLater(t *testing.T) {
 	check(t, os.Remove(down.path(secretFile)))
 	rollOut(down)
 	expectNoOutage(t, machines, readFiles(t)["admin/ca.pem"])
+}
+
+// The certificate of a node that has missed steps is from an authority that the new files lack. It must not be taken for the node's own.
+func TestAnInterruptedInstallIsCompletedByRepeatingIt(t *testing.T) {
+	machines := startMachines(t)
+	down := machines[3]
+	down.crash()
+	for _, step := range []string{"trust", "switch", "retire"} {
+		takeStep(t, step+" --skip-node n4")
+		rollOut(machines[:3]...)
+	}
+	check(t, os.Remove(down.path(secretFile)))
+	check(t, os.CopyFS("before", os.DirFS(down.path(""))))
+	var complete installReport
+	check(t, json.Unmarshal([]byte(runLine(t, "install --from prod/n4 --to etc/n4 --output json", exit.OK, "")), &complete))
+	check(t, os.Rename(down.path(""), "after"))
+	for count := range complete.Written {
+		check(t, errors.Join(os.RemoveAll(down.path("")), os.CopyFS(down.path(""), os.DirFS("before"))))
+		for _, name := range complete.Written[:count] {
+			text, err := os.ReadFile(filepath.Join("after", name))
+			check(t, err)
+			down.write(name, string(text))
+		}
+		down.install(exit.OK, "")
+		if !certs.IsSignedByAny(down.read(certFile), down.read(authorityFile)) {
+			t.Errorf("interrupted after %v, the node keeps its certificate from the old authority", complete.Written[:count])
+		}
+	}
 }
 
 // A step first writes the kit's step file. An interruption can leave any other file as it was.

@@ -147,6 +147,27 @@ func TestNodesWhoseDisksAreAllSlowKeepTheirLeaders(t *testing.T) {
 	}
 }
 
+// The writes of the other shards keep a sync pending on each survivor at all times.
+func TestNodesWhoseDisksAreAllSlowReplaceAFailedLeader(t *testing.T) {
+	for _, slow := range []slowdown{slowDisk(600), slowDisk(900)} {
+		t.Run(slow.name, func(t *testing.T) {
+			playOn(t, 3, Config{Seed: 1, Quiet: true, isWide: true}, func(s *script) {
+				s.keepWriting()
+				s.pass(5 * second) // the leaderships are balanced
+				for _, n := range s.nodes {
+					slow.begin(n)
+				}
+				s.pass(5 * second)
+				s.nodes[0].crash(600 * second)
+				s.pass(60 * second) // each attempt at an election takes at least ten syncs
+				s.until("the survivors lead every shard", func() bool {
+					return s.leadCount(s.nodes[1])+s.leadCount(s.nodes[2]) == len(s.shardIDs())
+				})
+			})
+		})
+	}
+}
+
 func TestASlowLeaderStaysWithoutAFastMajority(t *testing.T) {
 	for name, impair := range map[string]func(n *node){
 		"a follower is slow": func(n *node) { slowDisk(400).begin(n) },

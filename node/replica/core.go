@@ -42,6 +42,8 @@ type Core struct {
 	batch store.Batch
 	// unsynced are the turns that are waiting for their sync, oldest first.
 	unsynced []unsynced
+	// hasSynced is set if a sync has ended since the last tick.
+	hasSynced bool
 }
 
 // wire gives each part its dependencies.
@@ -154,6 +156,7 @@ func (c *Core) SyncDone(seq uint64) {
 	}
 	done := c.unsynced[0]
 	c.unsynced = slices.Delete(c.unsynced, 0, 1)
+	c.hasSynced = true
 	for _, gone := range done.tombstones {
 		gone.durable = true
 	}
@@ -169,9 +172,13 @@ func (c *Core) SyncDone(seq uint64) {
 func (c *Core) Tick() {
 	defer c.out.noteStorageError()
 	c.leaders.ticks++
+	// Each sync that ends allows one tick. A slow disk under steady load always has an overdue sync, and without ticks its store would
+	// never repeat a failed election or send a heartbeat.
+	isRaftPaused := c.isSyncOverdue() && !c.hasSynced
+	c.hasSynced = false
 	for _, r := range c.replicas.all {
 		if r.needsTick() {
-			r.tick(c.isSyncOverdue())
+			r.tick(isRaftPaused)
 			c.members.tick(r)
 			c.retention.tickCatchUps(r)
 			c.replicas.markDirty(r)

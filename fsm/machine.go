@@ -38,6 +38,7 @@ func (m *Machine) Apply(s State, index uint64, e *storagev1.Entry) ([]Result, Ef
 		}
 		return results, m.tx.End()
 	}
+	m.tx.CountDowntime()
 	m.tx.AdvanceClock()
 	m.events.BeginEntry()
 	work := 0

@@ -11,6 +11,7 @@ import (
 func (m *modelTest) leader() {
 	m.term++
 	m.leaderSince = m.now
+	m.suspendGracePeriods()
 	m.must(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: m.term}})
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 
@@ -8,6 +9,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/executions"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,6 +30,10 @@ type modelLease struct {
 	limit, finalLimit int64
 	// enforced means that the worker enforces the limit, which then does not end the lease.
 	enforced bool
+	// graceStart is set while the lease is past its deadline: the change of leader that keeps it alive, plus the outages since.
+	graceStart int64
+	// level is the shard's level when the lease was granted.
+	level uint32
 
 	// report is the completion that ended the lease, and code its result. timedOut means that the server ended it at its limit.
 	report   *storagev1.Completion
@@ -41,13 +48,43 @@ type modelLease struct {
 }
 
 func (m *modelTest) timeoutOf(l *modelLease) int64 {
+	since := cmp.Or(l.graceStart, m.leaderSince)
 	if l.enforced {
-		return max(l.limit, l.deadline, m.leaderSince+l.length)
+		return max(l.limit, l.deadline, since+l.length)
 	}
-	if m.leaderSince > l.start {
-		return cmp.Or(l.finalLimit, max(l.limit, m.leaderSince+modelGraceMS))
+	if since > l.start {
+		return cmp.Or(l.finalLimit, max(l.limit, since+modelGraceMS))
 	}
 	return l.limit
+}
+
+// suspendGracePeriods adds the time since the last entry to the grace periods, when a new leader starts.
+func (m *modelTest) suspendGracePeriods() {
+	outage := m.now - ReadMeta(m.s).ClockMs
+	for _, l := range m.leases {
+		if l.graceStart != 0 {
+			l.graceStart += outage
+		}
+	}
+}
+
+// beginGracePeriod is called for a lease that an advance finds past its deadline, and does not end.
+func (m *modelTest) beginGracePeriod(l *modelLease) {
+	if l.level < bound.GraceLevel && !m.hasLeaseTimerDue(l) {
+		return // an earlier level has moved the timer to the end of the period
+	}
+	l.graceStart = cmp.Or(l.graceStart, m.leaderSince)
+}
+
+// hasLeaseTimerDue reports whether the stored timer that covers a lease is due.
+func (m *modelTest) hasLeaseTimerDue(l *modelLease) (isDue bool) {
+	m.s.Scan([]byte{keys.KindTimer}, keys.LeaseTimer(m.now+1, 0), func(key, value []byte) bool {
+		first, _ := rows.DecodeU64(key[len(key)-8:])
+		last, _ := rows.DecodeU64(value)
+		isDue = bytes.Equal(key[9:], keys.LeaseTimer(0, first)[9:]) && first <= l.fencing && l.fencing <= last
+		return !isDue
+	})
+	return isDue
 }
 
 // granted checks leases, each of which must be for one of the candidates, and adds them to the model.
@@ -63,7 +100,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		if e.run != nil {
 			e.run.hasStarted, e.run.needsCleanup = true, true
 		}
-		l := &modelLease{execution: e, fencing: m.fencing, start: m.now, length: modelLeaseMS, deadline: m.now + modelLeaseMS}
+		l := &modelLease{execution: e, fencing: m.fencing, start: m.now, length: modelLeaseMS, deadline: m.now + modelLeaseMS, level: m.level}
 		if timeout := cmp.Or(e.timeout, m.queueTimeout); timeout > 0 {
 			l.limit, l.deadline = m.now+timeout, min(l.deadline, m.now+timeout)
 		}
@@ -122,6 +159,9 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 	if isOverdue {
 		l.deadline, l.finalLimit = before.deadline, before.finalLimit
 	}
+	if l.deadline > m.now {
+		l.graceStart = 0
+	}
 	item := m.must(&storagev1.Command{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{
 		ExecutionId: e.id.String(), Fencing: l.fencing, ExtendMs: extend, Logs: m.nextLines(l), WorkerEnforcesTimeout: enforces,
 	}}}}).Items[0]
@@ -132,7 +172,7 @@ func (m *modelTest) heartbeat(e *modelExecution) {
 // expireLease ends an attempt that has timed out or lost its lease, whichever comes first.
 func (m *modelTest) expireLease(e *modelExecution) {
 	l := e.lease
-	end := max(l.deadline, m.leaderSince+l.length)
+	end := max(l.deadline, cmp.Or(l.graceStart, m.leaderSince)+l.length)
 	switch timesOut := l.limit != 0 && l.limit <= end; {
 	case timesOut && m.now >= m.timeoutOf(l):
 		m.timeouts++
@@ -141,6 +181,8 @@ func (m *modelTest) expireLease(e *modelExecution) {
 	case !timesOut && m.now >= end:
 		e.lost++
 		m.retry(e, 0)
+	case m.now >= l.deadline && m.level >= bound.GraceLevel:
+		m.beginGracePeriod(l)
 	}
 }
 

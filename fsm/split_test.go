@@ -163,7 +163,7 @@ func TestSplitDividesEveryFieldOfTheMetaRow(t *testing.T) {
 		wantHeir, wantOther := parent, parent
 		switch {
 		case isIn("level fencing incarnation history repairs clock_ms low_water_ms deferral zone_version zone_target purged_to_ms expired_to_ms"),
-			isIn("recurring_indexed recurring_index_cursor settings_floor settings_forgotten_ms ready_reorder_cursor"):
+			isIn("recurring_indexed recurring_index_cursor settings_floor settings_forgotten_ms ready_reorder_cursor downtime_ms"):
 		case isIn("leader_term leader_since_ms leader_store split seal cancelled_heir birth quarantine"):
 			wantHeir, wantOther = born, born
 		case isIn("skipped_by fork_fencing released"), strings.HasPrefix(name, "event_"), strings.HasSuffix(name, "_total"),

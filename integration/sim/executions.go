@@ -13,7 +13,7 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 	for _, e := range leases {
 		in.s.leases[e.Fencing] = &lease{
 			deadline: e.DeadlineMs, length: e.LeaseLengthMs, claimID: e.ClaimId, limited: in.limited(e),
-			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e),
+			leasedMS: e.LeasedMs, timeoutAt: in.attemptDeadline(e), graceStartMS: in.s.since,
 		}
 		in.checkMaxAttempts(e)
 		in.checkOnlyLease(e)
@@ -189,19 +189,22 @@ func (in *entry) due(id fsm.Identity, x *execution) {
 	}
 }
 
-// lost checks that a lease did not expire early. Each new leadership restarts the lease duration. A leader that resumes from a
-// stall waits as long as the stall lasted, up to one lease duration. It also checks C1.
+// lost checks that a lease did not expire early. A new leadership restarts the lease duration, and a leader that resumes from a
+// stall waits as long as the stall lasted, up to one lease duration, unless the lease was overdue already. It also checks C1.
 func (in *entry) lost(id fsm.Identity, x *execution) {
 	l := in.s.leases[x.token]
 	if l == nil {
 		in.c.fail("S2: shard %d: %s lost a lease that it did not have", in.shard, id)
 		return
 	}
-	if end := max(l.deadline, in.s.since+l.length); in.stampMS < end {
+	if end := max(l.deadline, l.graceStartMS+l.length); in.stampMS < end {
 		in.c.fail("shard %d: the lease of %s was lost at %d, %d ms before its end; its leadership began at %d",
 			in.shard, id, in.stampMS, end-in.stampMS, in.s.since)
 	}
 	for _, still := range in.s.standstills {
+		if in.wasOverdue(l, still.beganMS()) {
+			continue
+		}
 		if still.term == in.term && still.resumedMS <= in.stampMS && in.stampMS < min(still.untilMS, still.resumedMS+l.length) {
 			in.c.fail("shard %d: the lease of %s was lost %d ms after a standstill", in.shard, id, in.stampMS-still.resumedMS)
 		}

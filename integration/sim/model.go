@@ -46,7 +46,9 @@ type shardModel struct {
 	index, term uint64
 	// since is the timestamp at which the latest leadership began, fencing is the last fencing token issued, and offset is the
 	// offset of the next event record.
-	since   int64
+	since int64
+	// clockMS is the latest timestamp of an entry.
+	clockMS int64
 	fencing uint64
 	offset  uint64
 	jobs    map[string]*jobModel
@@ -100,6 +102,8 @@ type lease struct {
 	claimID          string
 	// leasedMS is when it was granted, and timeoutAt the deadline of its attempt, or 0.
 	leasedMS, timeoutAt int64
+	// graceStartMS is the earliest time from which a leader change can have extended it.
+	graceStartMS int64
 	// workerEnforces means that heartbeats may extend it beyond timeoutAt.
 	workerEnforces bool
 	limited
@@ -180,6 +184,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 			in.stopped(e, rows, results[i].Leases)
 		}
 	}
+	s.clockMS = max(s.clockMS, e.StampMs)
 	fsm.Events(rows, s.offset, func(offset uint64, record *storagev1.EventRecord) bool {
 		if record.Index != index {
 			m.c.fail("shard %d: event record %d is of entry %d, read at %d", by.shard, offset, record.Index, index)
@@ -206,7 +211,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 // beforeEvents records what an accepted command asked for and received, against which the entry's events are checked.
 func (in *entry) beforeEvents(cmd *storagev1.Command, r fsm.Result) {
 	if cmd.LeaderStart != nil {
-		in.s.since = in.stampMS
+		in.leaderStarted()
 	}
 	if cancel := cmd.CancelSplit; cancel != nil {
 		in.s.cancelledHeirs = append(in.s.cancelledHeirs, cancel.Split.Heir)

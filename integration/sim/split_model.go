@@ -24,8 +24,9 @@ func (m *model) divide(split shard.Split) {
 func (s *shardModel) part(owns func(jobID string) bool) *shardModel {
 	ownsExecution := func(id fsm.Identity) bool { return owns(id.JobID) }
 	child := &shardModel{
-		index: s.index, term: s.term, since: s.since, fencing: s.fencing, level: s.level, backlogs: slices.Clone(s.backlogs),
-		jobs: entriesWith(s.jobs, owns), series: entriesWith(s.series, owns), executions: entriesWith(s.executions, ownsExecution),
+		index: s.index, term: s.term, since: s.since, clockMS: s.clockMS, fencing: s.fencing, level: s.level,
+		backlogs: slices.Clone(s.backlogs),
+		jobs:     entriesWith(s.jobs, owns), series: entriesWith(s.series, owns), executions: entriesWith(s.executions, ownsExecution),
 		leases: map[uint64]*lease{}, limits: shardLimits{set: s.limits.set, running: map[keyName]int{}},
 		queues: maps.Clone(s.queues), tasks: map[string]*filterTask{}, audit: map[string]auditRecord{},
 		// These are only looked up, so the entries of the other child do no harm.

@@ -56,8 +56,8 @@ func (in *entry) timedOut(id fsm.Identity, x *execution) {
 		return
 	}
 	end := max(l.timeoutAt, l.deadline)
-	if in.s.since > l.leasedMS && (l.deadline <= l.timeoutAt || l.workerEnforces) {
-		end = max(end, in.s.since+l.length)
+	if l.graceStartMS > l.leasedMS && (l.deadline <= l.timeoutAt || l.workerEnforces) {
+		end = max(end, l.graceStartMS+l.length)
 	}
 	if in.stampMS < end {
 		in.c.fail("T1: shard %d: %s timed out %d ms early", in.shard, id, end-in.stampMS)

@@ -162,3 +162,6 @@ const FiguresLevel = 5
 // StepOutcomeLevel is the level from which a journal records the failures of functions and finishes several entries in order, and an
 // execution remembers its failed step and how far its handler had come.
 const StepOutcomeLevel = 5
+
+// GraceLevel is the level from which an overdue lease gets one grace period, which further outages only suspend.
+const GraceLevel = 5

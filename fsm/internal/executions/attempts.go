@@ -76,6 +76,9 @@ func (tr *Tracker) Heartbeat(h *storagev1.Heartbeat) result.Item {
 	if mayRenew {
 		e.DeadlineMs = tr.renewedDeadline(e)
 	}
+	if e.DeadlineMs > tr.Tx.Stamp {
+		e.GraceStartMs = 0
+	}
 	if h.HasProgress {
 		e.Progress = h.Progress
 	}
@@ -109,7 +112,7 @@ func (tr *Tracker) FireLeaseEnd(t *txn.DueTimer, d *Matcher) {
 	}
 	tr.Tx.Delete(t.Key)
 	left := bound.MaxBatch - tr.Tx.Work
-	var expired []*storagev1.Execution
+	var expired, overdue []*storagev1.Execution
 	var firstLive, lastLive, cut uint64
 	var nextMS int64
 	tr.Tx.Scan(keys.Leased(t.First), keys.Leased(last+1), func(key, value []byte) bool {
@@ -125,13 +128,20 @@ func (tr *Tracker) FireLeaseEnd(t *txn.DueTimer, d *Matcher) {
 			expired = append(expired, e)
 			return true
 		}
-		if firstLive == 0 {
-			firstLive, nextMS = e.Fencing, end
+		if tr.needsGraceStart(e) {
+			overdue = append(overdue, e)
 		}
-		lastLive, nextMS = e.Fencing, min(nextMS, end)
+		checkMS := tr.nextCheck(e, end)
+		if firstLive == 0 {
+			firstLive, nextMS = e.Fencing, checkMS
+		}
+		lastLive, nextMS = e.Fencing, min(nextMS, checkMS)
 		return true
 	})
 	tr.Tx.Work++
+	for _, e := range overdue { // first, because the end of an attempt can change the rows of other leases
+		tr.storeGraceStart(e)
+	}
 	for _, e := range expired {
 		if _, timedOut := tr.attemptEnd(e); timedOut {
 			tr.timeOut(e)
@@ -148,13 +158,6 @@ func (tr *Tracker) FireLeaseEnd(t *txn.DueTimer, d *Matcher) {
 		nextMS = max(nextMS, tr.Tx.Stamp+bound.LeaseEndGrainMS)
 		tr.Timers.Put(nextMS, keys.LeaseTimer(nextMS, firstLive), rows.EncodeU64(lastLive), keys.TimerLeaseEnd, "")
 	}
-}
-
-// leaseEnd returns when a lease expires. A server outage must never expire the lease
-// of a live worker, so every lease gets its full duration again after a leader change
-// or a stall of the leader.
-func (tr *Tracker) leaseEnd(e *storagev1.Execution) int64 {
-	return max(e.DeadlineMs, max(tr.Tx.Meta.LeaderSinceMs, tr.Tx.ResumedMS)+e.LeaseLengthMs)
 }
 
 // lose ends an expired lease. The attempt counts, and the next one is ready
@@ -244,7 +247,8 @@ func (tr *Tracker) timeoutAt(e *storagev1.Execution) int64 {
 	if e.DeadlineMs > e.AttemptDeadlineMs {
 		return e.DeadlineMs // see renewedDeadline
 	}
-	if resumed := max(tr.Tx.Meta.LeaderSinceMs, tr.Tx.ResumedMS); resumed > e.LeasedMs {
+	resumed := tr.graceStart(e)
+	if resumed > e.LeasedMs {
 		return max(e.AttemptDeadlineMs, resumed+min(e.LeaseLengthMs, timeoutGraceMS))
 	}
 	return e.AttemptDeadlineMs

@@ -198,7 +198,7 @@ func (s *Store) DropLease(e *storagev1.Execution) {
 	s.Tx.Effects.Ended = append(s.Tx.Effects.Ended, leaseRef(e))
 	s.Journals.LeaseEnded(e)
 	e.Fencing, e.Worker, e.ClaimId = 0, "", ""
-	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs = 0, 0, 0
+	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs, e.GraceStartMs = 0, 0, 0, 0
 	e.CancelRequested = false
 }
 

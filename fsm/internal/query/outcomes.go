@@ -204,7 +204,7 @@ func (o *OutcomeReader) summary(kind byte, e *storagev1.Execution) StoredOutcome
 	out.DueMS = max(e.ReadyMs, e.NominalMs)
 	switch {
 	case kind == keys.KindLeased:
-		out.DueMS = max(e.DeadlineMs, o.meta.LeaderSinceMs+e.LeaseLengthMs)
+		out.DueMS = max(e.DeadlineMs, rows.GraceStartMS(o.meta, e, o.meta.LeaderSinceMs)+e.LeaseLengthMs)
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
 		head := rows.ReadHead(o.f.Rows, e)
 		out.DueMS, out.Follows = max(out.DueMS, head.GetWakeMs()), head != nil && head.Position != rows.Position(e)

@@ -142,7 +142,7 @@ func divideMeta(parent, counted *storagev1.Meta) (heirRow, otherRow []byte) {
 	h.LeaderTerm, h.LeaderSinceMs, h.LeaderStore = parent.Seal.GetTerm(), parent.Seal.GetAtMs(), ""
 
 	o := &storagev1.Meta{
-		Level: h.Level, LeaderTerm: h.LeaderTerm, LeaderSinceMs: h.LeaderSinceMs, Birth: h.Birth,
+		Level: h.Level, LeaderTerm: h.LeaderTerm, LeaderSinceMs: h.LeaderSinceMs, DowntimeMs: h.DowntimeMs, Birth: h.Birth,
 		Fencing: h.Fencing, Incarnation: h.Incarnation, History: h.History, Repairs: h.Repairs,
 		ClockMs: h.ClockMs, LowWaterMs: h.LowWaterMs, Deferral: h.Deferral, PurgedToMs: h.PurgedToMs, ExpiredToMs: h.ExpiredToMs,
 		ZoneVersion: h.ZoneVersion, ZoneTarget: h.ZoneTarget, RecurringIndexed: h.RecurringIndexed, RecurringIndexCursor: h.RecurringIndexCursor,

@@ -114,7 +114,7 @@ func finishedPrefixes(f *search.Finder, s *storagev1.SavedJob) [][]byte {
 
 func clearLease(e *storagev1.Execution) {
 	e.Fencing, e.Worker, e.ClaimId, e.CancelRequested, e.WorkerEnforcesTimeout = 0, "", "", false, false
-	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs, e.AttemptDeadlineMs = 0, 0, 0, 0
+	e.LeasedMs, e.LeaseLengthMs, e.DeadlineMs, e.AttemptDeadlineMs, e.GraceStartMs = 0, 0, 0, 0, 0
 }
 
 func payloadOf(s *storagev1.SavedJob, version uint64) *storagev1.SavedPayload {

@@ -136,3 +136,28 @@ func TestUndeleteRestoresTheSettingsOfAForgottenTenant(t *testing.T) {
 		t.Errorf("the quota is lost:\n%s", out)
 	}
 }
+
+func TestUndeleteAsksAboutAnotherClustersBackupAndReportsABackfill(t *testing.T) {
+	parallel(t)
+	live, other := newRestoreTarget(t), newRestoreTarget(t)
+	for _, c := range []recoveryCLI{live, other} {
+		c.args = append(virtualMorning(), "--shards", "1")
+		c.start()
+		c.must("jobs", "create", "--id", "report", "--cron", "@daily")
+	}
+	live.must(strings.Fields("jobs backfill report --id march --from 2020-03-01 --to 2020-03-05 --overlap queue-all")...)
+	await(t, "the backfill has begun", func() bool { return strings.Contains(live.must("executions", "list", "--state", "ready"), "report") })
+	args := []string{"backup", "undelete", "--from", live.backUp()}
+
+	other.fails(0, "the backup is of cluster", append(args, "--dry-run")...)
+	other.fails(2, "confirm with --other-cluster", append(args, "--yes")...)
+	if got := other.undelete(0, append(args, "--yes", "--other-cluster")...); got.Selected != 1 {
+		t.Errorf("with --other-cluster, got %+v", got)
+	}
+
+	live.must("jobs", "delete", "report")
+	got := live.undelete(1, append(args, "--yes")...)
+	if len(got.Jobs) != 1 || !strings.Contains(got.Jobs[0].Reason, "had --from 2020-03-02T00:00:00Z --to 2020-03-05") {
+		t.Errorf("the report does not name the rest of the backfill: %+v", got)
+	}
+}

@@ -110,7 +110,7 @@ func newServices(b Backend, opts Options) *services {
 		audit:       &audit.Service{Reader: opts.AuditReader},
 		backups:     &backups.Service{Source: opts.Backups, Shards: b},
 		restores:    &restores.Service{Shards: shards, Clock: b, Log: log, AwaitedNodes: opts.AwaitedNodes},
-		undeletes:   &undeletes.Service{Shards: shards, Clock: b},
+		undeletes:   &undeletes.Service{Shards: shards, Tenants: b, Clock: b},
 		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},

@@ -19,6 +19,8 @@ const (
 	// maxPauses is how many consecutive times Run waits for a deletion that makes no job available.
 	maxPauses = 240
 	pause     = 500 * time.Millisecond
+	// announceAfter is the number of pauses after which Options.OnWait is called.
+	announceAfter = 2
 )
 
 // Shard is one shard of a backup. What it has returned is valid only while Err returns nil.
@@ -82,6 +84,7 @@ func Run(ctx context.Context, cluster Cluster, shards []Shard, options Options) 
 	var err error
 	damage := shard.CatchCorrupt(func() {
 		for i := 0; err == nil && i < len(shards); i++ {
+			s.backfills = unfinishedBackfills(shards[i], f.Tenant)
 			err = fsm.SaveJobs(shards[i], f, func(part *storagev1.SavedJob, omitted []string) (bool, error) {
 				if err := shards[i].Err(); err != nil {
 					return false, err
@@ -111,6 +114,8 @@ type sender struct {
 	// stalled is the set of sequences in which a job could not be restored.
 	stalled map[string]bool
 	pauses  int
+	// backfills holds the unfinished backfills in the current shard, by job id.
+	backfills map[string][]*storagev1.Backfill
 	// hasBegun is set by the first job that matches the filter.
 	hasBegun bool
 }
@@ -175,7 +180,7 @@ func (s *sender) flush(ctx context.Context) error {
 			}
 			if !isBusy || s.DryRun || s.pauses == maxPauses {
 				s.record(s.batch[i], r)
-			} else if busy = append(busy, s.batch[i]); len(busy) == 1 && s.pauses == 2 {
+			} else if busy = append(busy, s.batch[i]); len(busy) == 1 && s.pauses == announceAfter {
 				s.OnWait(r.Id, r.Reason)
 			}
 		}
@@ -212,7 +217,10 @@ func (s *sender) wait(ctx context.Context, isTenantDeleted bool) error {
 			return err
 		}
 	}
-	s.pauses++
+	// A tenant's deletion always ends, however long it takes, so its pauses count only until the wait has been announced.
+	if !isTenantDeleted || s.report.TenantRecreated || s.pauses <= announceAfter {
+		s.pauses++
+	}
 	select {
 	case <-ctx.Done():
 	case <-time.After(pause):
@@ -235,7 +243,7 @@ func (s *sender) record(part *storagev1.SavedJob, r *carillonv1.UndeleteResult) 
 	switch isRestored := r.Outcome == carillonv1.UndeleteOutcome_UNDELETE_OUTCOME_RESTORED; {
 	case isRestored && part.More:
 	case isRestored && len(job.omitted) > 0:
-		count(&report.Failed, "failed", "it is back without "+strings.Join(job.omitted, ", and without "))
+		count(&report.Failed, "failed", "it is back without "+strings.Join(job.omitted, ", and without ")+rangesLeft(s.backfills[part.JobId]))
 	case isRestored && job.held > 0:
 		count(&report.Restored, "restored", cmp.Or(job.reason, "work that may have run is held for review"))
 	case isRestored:

@@ -39,3 +39,31 @@ func TestABusyJobFailsAfterTwoMinutes(t *testing.T) {
 		})
 	}
 }
+
+// deletingCluster is deleting the job's tenant until a given time.
+type deletingCluster struct{ busyCluster }
+
+func (c deletingCluster) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobsRequest) (*carillonv1.UndeleteJobsResponse, error) {
+	res, err := c.busyCluster.UndeleteJobs(ctx, req)
+	res.TenantDeleted = time.Now().Before(c.until)
+	return res, err
+}
+
+func (deletingCluster) RecreateTenant(context.Context, *carillonv1.Tenant, bool) (bool, error) {
+	return false, nil
+}
+
+func TestATenantsDeletionIsAwaitedHoweverLongItTakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		notices := 0
+		s := &sender{
+			Options: Options{Filter: &carillonv1.JobFilter{}, OnWait: func(_, _ string) { notices++ }},
+			cluster: deletingCluster{busyCluster{until: time.Now().Add(time.Hour)}}, stalled: map[string]bool{},
+			batch: []*storagev1.SavedJob{{JobId: "a", Job: &storagev1.Job{}}}, jobs: map[string]*progress{"a": {}},
+		}
+		err := s.flush(t.Context())
+		if err != nil || s.report.Restored != 1 || notices != 1 {
+			t.Errorf("got %+v after %d notices; error: %v", s.report, notices, err)
+		}
+	})
+}

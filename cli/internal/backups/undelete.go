@@ -14,9 +14,11 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/cli/internal/input"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/undo"
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -43,6 +45,7 @@ func undeleteCommand() *cmd.Command {
 			flags.String("temp-dir", "`DIRECTORY` for the temporary store, with room for all shards").DefaultText("$TMPDIR or /tmp"),
 			flags.Bool("dry-run", "Only show the plan"),
 			flags.Bool("yes", "Carry out the plan"),
+			flags.Bool("other-cluster", "Do not ask for confirmation if the backup is of another cluster"),
 		),
 		Action: cmd.Remote(undelete), Timeout: backupRequestTimeout, TimeoutPerRequest: true,
 	}
@@ -62,12 +65,17 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 	if c.Bool("all") && slices.ContainsFunc([]string{"queue", "label", "prefix"}, c.IsSet) {
 		return c.Usagef("--all and filters cannot be used together")
 	}
-	read, recoveryPoint, err := openReadable(ctx, c)
+	read, source, err := openReadable(ctx, c)
 	if err != nil {
 		return err
 	}
 	// Loading can take long, so the address, the role and the cluster's level are checked first.
 	if _, err := c.Client.UndeleteJobs(ctx, &carillonv1.UndeleteJobsRequest{Tenant: c.Tenant, DryRun: true}); err != nil {
+		return err
+	}
+	applies := c.Bool("yes") && !c.Bool("dry-run")
+	err = confirmOtherCluster(ctx, c, source.ClusterID, applies)
+	if err != nil {
 		return err
 	}
 	progress := newPercentage(c.Print.Notices, "reading")
@@ -76,8 +84,7 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 	options := node.BackupReadOptions{TempDir: c.String("temp-dir"), OnFatal: exitOnStoreFailure(c.Print.Notices), Progress: progress.set}
 	return read(options, func(shards []undo.Shard) error {
 		clearProgress()
-		report := &undeleteReport{RecoveryPoint: recoveryPoint, Tenant: c.Tenant}
-		applies := c.Bool("yes") && !c.Bool("dry-run")
+		report := &undeleteReport{RecoveryPoint: source.Time, Tenant: c.Tenant}
 		if !applies || !c.Print.JSON { // with -o json, standard output has only one document
 			if err := report.run(ctx, c, shards, true); err != nil {
 				return err
@@ -92,30 +99,48 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 	})
 }
 
+// confirmOtherCluster warns if the backup is not of the cluster that is called, and asks before its jobs are copied there. That cluster
+// knows nothing of what they have done since, so it cannot keep them from running twice.
+func confirmOtherCluster(ctx context.Context, c *cmd.Call, backupCluster string, applies bool) error {
+	live, err := c.Client.GetCluster(ctx, &carillonv1.GetClusterRequest{})
+	if err != nil || live.GetClusterId() == backupCluster {
+		return err
+	}
+	c.Print.Warnf("the backup is of cluster %s, but this is cluster %s; unless it was restored from that one, check --from and --addr, "+
+		"because the jobs could run in both", backupCluster, live.GetClusterId())
+	switch {
+	case !applies || c.Bool("other-cluster"):
+		return nil
+	case !input.IsTerminal(c.App.Reader):
+		return c.Usagef("nothing was changed: standard input is not a terminal, so confirm with --other-cluster")
+	}
+	return flags.Confirm(ctx, c.App.Reader, c.Print.Err, "Type yes to copy the other cluster's jobs into this one: ", "yes")
+}
+
 type readShards func(node.BackupReadOptions, func([]undo.Shard) error) error
 
 // openReadable is openRestorable for a command that only reads the shards.
-func openReadable(ctx context.Context, c *cmd.Call) (_ readShards, recoveryPoint time.Time, _ error) {
+func openReadable(ctx context.Context, c *cmd.Call) (readShards, backup.Description, error) {
 	keys, err := backupKeys(c.Context)
 	if err != nil {
-		return nil, time.Time{}, err
+		return nil, backup.Description{}, err
 	}
 	full, continuous, err := openSource(c.Context, keys)
 	if err != nil {
-		return nil, time.Time{}, err
+		return nil, backup.Description{}, err
 	}
 	if full != nil {
 		return func(o node.BackupReadOptions, use func([]undo.Shard) error) error {
 			return node.ReadBackup(ctx, full, o, use)
-		}, full.Description().Time, full.CheckKey(ctx)
+		}, full.Description(), full.CheckKey(ctx)
 	}
 	point, err := findRestorePoint(c.Context, continuous)
 	if err != nil {
-		return nil, time.Time{}, err
+		return nil, backup.Description{}, err
 	}
 	return func(o node.BackupReadOptions, use func([]undo.Shard) error) error {
 		return node.ReadArchive(ctx, point, o, use)
-	}, point.Description().Time, nil
+	}, point.Description(), nil
 }
 
 // run makes the plan or carries it out, and prints the result.
@@ -179,7 +204,7 @@ func (r *undeleteReport) table() [][]string {
 
 // warn names the work that is left to the operator.
 func (r *undeleteReport) warn(c *cmd.Call) {
-	c.Print.Warnf("jobs that were created, and executions that were triggered, after %s are neither restored nor counted; "+
+	c.Print.Warnf("jobs, triggered executions and backfills that were created after %s are neither restored nor counted; "+
 		"if the deletion began later than that, choose a later recovery point or submit them again", archive.FormatTime(r.RecoveryPoint.UnixMilli()))
 	if r.HeldForReview > 0 && !r.DryRun {
 		c.Print.Warnf("review the work that may have run, and requeue or purge it: carillon dead-letters list --reason restored %s",

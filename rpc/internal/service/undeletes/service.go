@@ -25,13 +25,18 @@ const concurrentShards = 8
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
-	Shards propose.Client
-	Clock  backend.Clock
+	Shards  propose.Client
+	Tenants backend.TenantStore
+	Clock   backend.Clock
 }
 
 func (s *Service) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobsRequest) (*carillonv1.UndeleteJobsResponse, error) {
 	jobs, err := parseJobs(req)
 	if err != nil {
+		return nil, err
+	}
+	settings, err := s.Tenants.Tenant(ctx, req.Tenant)
+	if err != nil && !propose.RefusedWith(err, fsm.NotFound) {
 		return nil, err
 	}
 	results := make([]*carillonv1.UndeleteResult, len(jobs))
@@ -47,7 +52,7 @@ func (s *Service) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobs
 			for _, i := range indexes[id] {
 				c.Items = append(c.Items, jobs[i])
 			}
-			items, isDeleted, err := s.undelete(ctx, id, c, req.DryRun)
+			items, isDeleted, err := s.undelete(ctx, id, c, settings, req.DryRun)
 			for k, item := range items {
 				results[indexes[id][k]] = resultOf(c.Items[k].JobId, item)
 			}
@@ -63,12 +68,18 @@ func (s *Service) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobs
 }
 
 // undelete previews c, and proposes it if that can change anything, so that repeating a finished undelete adds nothing to the log.
+// settings are those of the tenant in the control plane, or nil.
 func (s *Service) undelete(
-	ctx context.Context, id uint32, c *storagev1.UndeleteJobs, isDryRun bool,
+	ctx context.Context, id uint32, c *storagev1.UndeleteJobs, settings *storagev1.TenantSettings, isDryRun bool,
 ) (items []fsm.Item, isTenantDeleted bool, err error) {
+	isPending := false
 	preview, err := shard.Read(ctx, s.Shards, id, false, func(r fsm.Reader) (fsm.Result, error) {
 		tenant := fsm.ReadTenant(r, c.Items[0].Tenant)
-		isTenantDeleted = tenant.GetDeleting() || tenant.GetDeleted()
+		isTenantDeleted = tenant.GetDeleting() || tenant.GetDeleted() || settings.GetDeleting()
+		isPending = tenant.GetVersion() < settings.GetVersion()
+		if isPending {
+			return awaitingSettings(c), nil
+		}
 		return fsm.PreviewUndelete(r, c, s.Clock.NowMS()), nil
 	})
 	mayChange := func(item fsm.Item) bool {
@@ -80,13 +91,22 @@ func (s *Service) undelete(
 		return nil, false, err
 	case preview.Refusal != nil:
 		return nil, false, &shard.Refused{Refusal: preview.Refusal}
-	case isDryRun || !slices.ContainsFunc(preview.Items, mayChange):
+	case isDryRun || isPending || !slices.ContainsFunc(preview.Items, mayChange):
 		return preview.Items, isTenantDeleted, nil
 	}
 	cmd := call.NewCommand(ctx)
 	cmd.UndeleteJobs = c
 	items, err = s.Shards.ProposeItems(ctx, id, cmd, len(c.Items))
 	return items, isTenantDeleted, err
+}
+
+// awaitingSettings is the result in a shard that lacks the tenant's latest settings. If they begin a deletion, the jobs that are present
+// are about to go. Otherwise restored jobs could run without the tenant's pause and limits.
+func awaitingSettings(c *storagev1.UndeleteJobs) fsm.Result {
+	busy := fsm.Item{Undeleted: &storagev1.UndeleteResult{
+		Outcome: storagev1.UndeleteOutcome_UNDELETE_OUTCOME_BUSY, Reason: "the deletion or change of its tenant has not reached its shard yet",
+	}}
+	return fsm.Result{Items: slices.Repeat([]fsm.Item{busy}, len(c.Items))}
 }
 
 func parseJobs(req *carillonv1.UndeleteJobsRequest) (jobs []*storagev1.SavedJob, _ error) {

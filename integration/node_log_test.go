@@ -39,6 +39,20 @@ func fillPipe(t *testing.T, pipe int) {
 	}
 }
 
+// Its supervisor restarts a node only if it exits, and not because of SIGPIPE.
+func TestANodeThatFailsExitsWithItsCodeWhileNobodyReadsItsLog(t *testing.T) {
+	parallel(t)
+	s, pipe := serverWithLogPipe(t)
+	defer syscall.Close(pipe)
+	fillPipe(t, pipe)
+	s.dir = os.DevNull
+	s.launch()
+	code := s.exitCode()
+	if code != 1 {
+		t.Errorf("the exit code is %d, want 1", code)
+	}
+}
+
 func TestANodeWorksAndStopsWhileNobodyReadsItsLog(t *testing.T) {
 	parallel(t)
 	s, pipe := serverWithLogPipe(t)

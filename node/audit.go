@@ -29,7 +29,7 @@ func auditCollectors(log *audit.Log) []prometheus.Collector {
 			Name: "carillon_audit_refused_total", Help: "Privileged calls that could not be recorded. Under enforce, they are refused.",
 		}, func() float64 { return float64(log.Stats().Refused) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "carillon_audit_dropped_total", Help: "Outcomes that were discarded because too many records were waiting to be stored.",
+			Name: "carillon_audit_dropped_total", Help: "Outcomes that were discarded because they could be neither queued nor saved on disk.",
 		}, func() float64 { return float64(log.Stats().Dropped) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "carillon_audit_pending", Help: "Audit records on this node that are waiting to be stored.",

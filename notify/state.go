@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/panics"
 )
 
 // store keeps a Notifier's incidents. It is for one goroutine at a time.
@@ -97,7 +98,8 @@ func runPeriodically(ctx context.Context, log *slog.Logger, deliver func(context
 			case <-time.After(wait):
 			}
 			wait = checkInterval
-			if err := deliver(ctx); err != nil && ctx.Err() == nil {
+			err := panics.Catch(log, func() error { return deliver(ctx) }) // the process may be a node
+			if err != nil && ctx.Err() == nil {
 				wait = outageInterval
 				log.Warn("not delivered, and will be sent again", "error", err)
 			}

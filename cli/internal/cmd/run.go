@@ -5,8 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -40,6 +44,35 @@ func Run(ctx context.Context, app *cli.App, args []string, stdin io.Reader, stdo
 		return exit.OK
 	}
 	code := exit.Code(ctx, err)
+	if exit.IsUnattended(err) {
+		tryToWrite(func() { printError(ctx, stderr, err, code) })
+	} else {
+		printError(ctx, stderr, err, code)
+	}
+	return code
+}
+
+// lastWriteTimeout is how long a server that has failed waits for the reader of its log to take the error.
+const lastWriteTimeout = 2 * time.Second
+
+// tryToWrite calls write, and returns even if its pipe is full or closed. A blocked write cannot be interrupted, so it is left behind.
+func tryToWrite(write func()) {
+	unread := make(chan os.Signal, 1)
+	signal.Notify(unread, syscall.SIGPIPE)
+	defer signal.Stop(unread)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		write()
+	}()
+	select {
+	case <-done:
+	case <-time.After(lastWriteTimeout):
+	}
+}
+
+// printError prints the error that ends a command with the given exit code, and what to do next.
+func printError(ctx context.Context, stderr io.Writer, err error, code int) {
 	lines := exit.Lines(err)
 	if code == exit.Interrupted {
 		lines = exit.InterruptionLines(ctx, err)
@@ -58,7 +91,6 @@ func Run(ctx context.Context, app *cli.App, args []string, stdin io.Reader, stdo
 	if hint := exit.NextStep(err); hint != "" && code != exit.Interrupted {
 		fmt.Fprintln(stderr, hint)
 	}
-	return code
 }
 
 func onUsageError(c *cli.Context, err error, _ bool) error {

@@ -7,16 +7,32 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/go-logr/logr"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/time/rate"
+
+	"github.com/carillon-scheduler/carillon/internal/panics"
 )
 
 // flushTimeout limits how long an unreachable collector delays the end of the process.
 const flushTimeout = 5 * time.Second
+
+// sdkVerbosity hides all of the SDK's messages but its errors, as its own logger does.
+const sdkVerbosity = 4
+
+// guardedExporter keeps a panic in an exporter, which runs on a goroutine of the SDK, from ending the process.
+type guardedExporter struct {
+	sdktrace.SpanExporter
+	logger *slog.Logger
+}
+
+func (e guardedExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
+	return panics.Catch(e.logger, func() error { return e.SpanExporter.ExportSpans(ctx, spans) })
+}
 
 // Server describes the process in its traces, unless the environment overrides it.
 type Server struct {
@@ -31,6 +47,8 @@ func Start(ctx context.Context, server Server, logger *slog.Logger) (_ trace.Tra
 	if err != nil || protocol == "" {
 		return nil, func() {}, err
 	}
+	// The SDK's own logger writes to standard error, and would wait for its reader.
+	otel.SetLogger(logr.FromSlogHandler(logger.With("component", "opentelemetry").Handler()).V(sdkVerbosity))
 	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithHost(), resource.WithAttributes(
 		attribute.String("service.name", "carillon"),
 		attribute.String("service.version", server.Version),
@@ -50,7 +68,7 @@ func Start(ctx context.Context, server Server, logger *slog.Logger) (_ trace.Tra
 		occasionally.Do(func() { logger.Warn("traces could not be exported", "error", err) })
 	}))
 	// The batcher drops spans when its queue is full, so a slow collector never delays a call.
-	provider := sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithBatcher(exporter))
+	provider := sdktrace.NewTracerProvider(sdktrace.WithResource(res), sdktrace.WithBatcher(guardedExporter{exporter, logger}))
 	logger.Info("exporting traces", "protocol", protocol)
 	return provider, func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)

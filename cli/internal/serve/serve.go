@@ -136,6 +136,7 @@ func run(c *cli.Context, ready func(address string, config node.Config)) error {
 	if config.Logger, err = flags.NewLoggerTo(c, log); err != nil {
 		return err
 	}
+	defer captureLibraryLogs(config.Logger)()
 	config.DroppedLogLines = log.dropped.Load
 	config.Exit = func(code int) {
 		log.close()
@@ -148,7 +149,7 @@ func run(c *cli.Context, ready func(address string, config node.Config)) error {
 	defer restore()
 	config.Ready = func(running *node.Running) { ready(running.Address, config) }
 	defer node.PaceCollector(c.Context)()
-	return runWithTraces(c, config)
+	return exit.Unattended(runWithTraces(c, config))
 }
 
 // Check returns the error with which serve would refuse these arguments, or the settings in the file that they name. It starts

@@ -79,7 +79,7 @@ type Stats struct {
 	Written uint64
 	// Refused counts the calls of Begin and Record that failed, other than with access.ErrAuditNotReady.
 	Refused uint64
-	// Dropped counts the outcomes that were discarded because the queue was full.
+	// Dropped counts the outcomes that were discarded because they could be neither queued nor saved.
 	Dropped uint64
 	// Pending is the number of records that wait to be stored.
 	Pending int
@@ -164,16 +164,23 @@ func (l *Log) store(ctx context.Context, rec *storagev1.AuditRecord) (err error)
 	return err
 }
 
-// storeEventually queues a record that is retried until it is stored. The channel receives a value when it has been stored or
-// dropped, or when the log stops.
+// storeEventually queues a record that is retried until it is stored. If the queue is full or the log has stopped, it saves the record in
+// the data directory, for the next start. The channel receives a value when it has been stored, saved or dropped, or when the log stops.
 func (l *Log) storeEventually(rec *storagev1.AuditRecord) <-chan error {
 	e := newEntry(rec, nil)
-	if err := l.queue.add(e); err != nil {
+	err := l.queue.add(e)
+	if err == nil {
+		return e.result
+	}
+	if l.cfg.Dir != "" {
+		err = save(l.cfg.Dir, []*storagev1.AuditRecord{rec})
+	}
+	if err != nil {
 		l.dropped.Add(1)
 		l.cfg.Logger.Error("an audit record cannot be stored", "actor", rec.Actor, "action", rec.Action, "target", rec.Target,
 			"outcome", rec.Outcome, "request_id", rec.RequestId, "error", err)
-		e.result <- err
 	}
+	e.result <- err
 	return e.result
 }
 
@@ -262,7 +269,7 @@ func (l *Log) importSaved(ctx context.Context) {
 	}
 	for _, path := range paths {
 		if err := l.importFile(ctx, path); err != nil && ctx.Err() == nil {
-			l.cfg.Logger.Error("cannot import saved audit records; the next start tries again, unless you remove the file",
+			l.cfg.Logger.Error("cannot import saved audit records; the next start tries again",
 				"file", path, "error", err)
 		}
 	}

@@ -228,6 +228,21 @@ func TestUnwrittenRecordsSurviveAStop(t *testing.T) {
 	})
 }
 
+// If a part of the node fails, the log stops while calls are still running.
+func TestTheOutcomeOfACallThatOutlastsTheLogIsKept(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, fsm.MaxLevel)
+		log, stop := c.start(dir)
+		finish := begin(t, log, "Drain")
+		stop()
+		finish("ok")
+		c.start(dir)
+		time.Sleep(time.Second)
+		c.expect("Drain=ok")
+	})
+}
+
 func TestALeftRecordIsImportedOnce(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

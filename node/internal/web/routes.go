@@ -36,7 +36,10 @@ func Routes(api http.Handler, ready, anyShard func() []string, note string) http
 	})
 }
 
+// maxScrapes limits the concurrent requests for /metrics, each of which holds all samples in memory until its caller has read them.
+const maxScrapes = 32
+
 // Metrics returns the handler of /metrics. It does not check the caller, so it must be served through the API's handler.
 func Metrics(registry prometheus.Gatherer) http.Handler {
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError})
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes})
 }

@@ -385,12 +385,14 @@ func isLoopback(host string) bool {
 	return ip != nil && ip.IsLoopback()
 }
 
-// remedy tells the operator what to do about a data directory that cannot be used.
+// remedy tells the operator what to do about a data directory that cannot be used. A node that has stopped cannot see whether the
+// others have a majority, without which its directory may hold the only copy of acknowledged writes.
 func (c *Config) remedy() string {
 	if c.clustered() {
-		return "move the directory away and start this node with an empty one, so that the other nodes refill it"
+		return "if 'carillon cluster status' shows a leader for every shard without this node, move the directory away and start this node " +
+			"with an empty one, so that the other nodes refill it; otherwise keep the directory, and start the other nodes first"
 	}
-	return "restore the whole data directory from a backup"
+	return "keep a copy of what is left, and restore the whole data directory from a backup"
 }
 
 // virtual reports whether the clock is virtual.

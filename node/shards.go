@@ -157,8 +157,8 @@ func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int6
 		return !ok
 	}
 	if !n.cfg.clustered() && slices.ContainsFunc(m.Shards(), isMissing) {
-		return nil, 0, fmt.Errorf("open store: the slot map has %d shards, but there are only %d replicas in %s; "+
-			"restore the directory from a backup", len(m.Shards()), len(replicas), n.dir.PebbleDir())
+		return nil, 0, fmt.Errorf("open store: the slot map has %d shards, but there are only %d replicas in %s; %s",
+			len(m.Shards()), len(replicas), n.dir.PebbleDir(), n.cfg.remedy())
 	}
 	for _, state := range replicas {
 		r := store.NewReader(n.local.Engine, state.Shard)

@@ -57,7 +57,8 @@ var alarmGuides = map[string]alarmGuide{
 	"slot-map": {"The control plane's slot map is missing or differs",
 		"The node continues with its own copy. Follow the runbook to rebuild the control plane from the shards."},
 	"foreign-peer": {"A peer runs as a separate cluster",
-		"Jobs sent to it are not part of this cluster. Start it with an empty data directory, or correct `--peers`."},
+		"Jobs sent to it are not part of this cluster. Correct `--peers`. To make it join instead, save its jobs with " +
+			"`carillon jobs export` before you start it with an empty data directory."},
 	"expander": {"The next runs of cron jobs are not being computed",
 		"Search the node's log for errors about expanding cron jobs, and check its disk for slow writes."},
 	"corrupt-row": {"A stored row cannot be decoded",

@@ -31,7 +31,8 @@ func printOutcome(print *output.Printer, f *carillonv1.Failover) error {
 		"  1. Give producers and workers the addresses of the new home.",
 		"  2. Repeat any change to settings, tokens or bindings that was made after the time of the control records.",
 		"  3. Review 'carillon backup status', and run 'carillon backup release'.",
-		"  4. To get a standby again, start the old home's nodes with empty data directories and --join.",
+		"  4. Move the old home's data directories aside, because they may hold the lost writes. To get a standby again,",
+		"     start the old home's nodes with empty data directories and --join.",
 	})
 }
 

@@ -88,6 +88,5 @@ func (d *Dir) readWrappedKey() (w wrappedKey, err error) {
 }
 
 func dataKeyLost(cause error) error {
-	return fmt.Errorf("file %s: %w, and the store cannot be decrypted without it; restore that file, or start with an empty directory "+
-		"as a new store", dataKeyFile, cause)
+	return Damaged(fmt.Errorf("file %s: %w, and the store cannot be decrypted without it; restore that file", dataKeyFile, cause))
 }

@@ -327,7 +327,7 @@ func (d *Dir) checkFormat() error {
 			return err
 		}
 		if found != "" {
-			return fmt.Errorf("it holds %s but no file %s; it is not a data directory, or it is damaged; check --data, or restore the whole directory", found, formatFile)
+			return Damaged(fmt.Errorf("it holds %s but no file %s; it is not a data directory, or it is damaged; check --data", found, formatFile))
 		}
 		return nil
 	}
@@ -354,8 +354,7 @@ func (d *Dir) readIdent() (Ident, error) {
 			return Ident{}, err
 		}
 		if found != "" {
-			return Ident{}, fmt.Errorf("%w: it holds %s but no file %s; restore that file, or start with an empty directory as a new store",
-				ErrIdentLost, found, identFile)
+			return Ident{}, Damaged(fmt.Errorf("%w: it holds %s but no file %s; restore that file", ErrIdentLost, found, identFile))
 		}
 		return newIdent(), nil
 	}
@@ -364,8 +363,7 @@ func (d *Dir) readIdent() (Ident, error) {
 	}
 	ident, err := decodeIdent(content)
 	if err != nil {
-		return Ident{}, fmt.Errorf("%w: file %s: %w; restore that file, or start with an empty directory as a new store",
-			ErrIdentLost, identFile, err)
+		return Ident{}, Damaged(fmt.Errorf("%w: file %s: %w; restore that file", ErrIdentLost, identFile, err))
 	}
 	return ident, nil
 }

@@ -77,7 +77,15 @@ func isOutOfSpace(err error) bool {
 	return false
 }
 
-// ExplainError adds a remedy to err if it was caused by a damaged store or a lack of space, and returns other errors unchanged.
+type damageError struct{ error }
+
+func (e damageError) Unwrap() error { return e.error }
+
+// Damaged marks an error about a damaged file of the data directory. The safe way to replace the directory depends on whether the node
+// has peers, so ExplainError adds it.
+func Damaged(err error) error { return damageError{err} }
+
+// ExplainError adds a remedy to err if it was caused by damage or a lack of space, and returns other errors unchanged.
 // replace says how to replace a damaged data directory.
 func ExplainError(err error, replace string) error {
 	switch {
@@ -85,6 +93,8 @@ func ExplainError(err error, replace string) error {
 		return nil
 	case errors.Is(err, store.ErrDamaged):
 		return fmt.Errorf("%w; %s", err, replace)
+	case errors.As(err, new(damageError)):
+		return fmt.Errorf("%w. If that does not help: %s", err, replace)
 	case isOutOfSpace(err):
 		return fmt.Errorf("%w: %s; %s", nodeerr.ErrStorageFailed, firstLine(err), spaceRemedy)
 	}

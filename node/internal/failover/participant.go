@@ -65,7 +65,7 @@ func Open(cfg Config) (*Participant, error) {
 		p.last, err = decodeRecord(last)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("data directory %s: %w; start this node with an empty directory", cfg.Dir, err)
+		return nil, datadir.Damaged(fmt.Errorf("data directory %s: %w; check the disk and the file's permissions", cfg.Dir, err))
 	}
 	return p, nil
 }

@@ -97,7 +97,8 @@ func (p *Participant) reached(ctx context.Context, step string) {
 	}
 }
 
-var errLostShards = errors.New("a replica has disappeared since the survey; repeat the command with --accept-lost-shards")
+var errLostShards = errors.New("a replica has disappeared since the survey; start every node that is down, and then repeat the command " +
+	"with --accept-lost-shards, which recreates a shard without its jobs if it has no other copy")
 
 // learnPlan returns the builder's plan, or nil while there is none. The builder makes it once all reports are final.
 func (p *Participant) learnPlan(ctx context.Context, a *Attempt) (*Plan, error) {

@@ -61,7 +61,7 @@ func decide(self string, peers []Peer, responses []response) decision {
 	switch {
 	case len(clusters) > 1:
 		return decision{Refuse: fmt.Errorf("peers: they belong to different clusters: %s; clusters cannot be merged: "+
-			"keep the data of one and start the other nodes with empty directories, or correct --peers", describe(clusters))}
+			mergeRemedy, describe(clusters))}
 	case len(clusters) == 1:
 		return decision{Join: v.Join}
 	case len(v.Wait) > 0:

@@ -297,7 +297,8 @@ func (m *Member) admit(ctx context.Context, cfg *etcdplane.ServerConfig) error {
 	joined, err := m.passGate(ctx)
 	if err == nil && joined.form && m.dir.Ident().Formed {
 		return fmt.Errorf("form cluster: the store in %s has shards of cluster %s, but no peer knows of it and its control plane's data is gone; "+
-			"start a node that has that data, or restore the whole directory from a backup", m.dir, m.dir.Ident().ClusterID)
+			"keep this directory, which may be their only copy, and start a node that has that data; if none has, restore a backup into "+
+			"new directories", m.dir, m.dir.Ident().ClusterID)
 	}
 	if err != nil || joined.form {
 		return err

@@ -210,9 +210,13 @@ func (dg *DiskGuard) compareHistories(res *clusterv1.ProbeResponse) error {
 	return dg.recordPeerHistory(res.GetStoreUuid(), res.GetHistory())
 }
 
+// mergeRemedy is the advice for nodes that belong to different clusters, each of which may have accepted jobs.
+const mergeRemedy = "correct --peers; or, to keep only one cluster, save the jobs of the others with 'carillon jobs export', " +
+	"move their directories away, and start their nodes with empty directories"
+
 func (dg *DiskGuard) foreignClusterError(s survey) error {
-	return fmt.Errorf("it belongs to cluster %s, but %s; nodes that have run separately cannot be merged: keep the data of one cluster, "+
-		"and start the other nodes with empty directories (or correct --peers)", dg.dir.Ident().ClusterID, s.describeForeign())
+	return fmt.Errorf("it belongs to cluster %s, but %s; nodes that have run separately cannot be merged: "+mergeRemedy,
+		dg.dir.Ident().ClusterID, s.describeForeign())
 }
 
 // WatchForeignPeers detects a second cluster among --peers that was unreachable at startup. It raises an alarm, or returns an

@@ -127,13 +127,14 @@ func judge(view control.View, report backend.ShardVerification) *examination {
 		}
 	case len(groups) > 2 || len(groups[0]) != 2 || len(groups[1]) != 1:
 		e.isDisputed = true
-		e.obstruct("no two of three replicas agree, so it is unknown which is right; restore a backup, or choose a node and run " +
-			"`carillon cluster rescue` on it")
+		e.obstruct("no two of three replicas agree, so it is unknown which is right; restore a backup into new directories, or " +
+			"stop all nodes, copy their directories, and run `carillon cluster rescue` on one")
 		return e
 	case groups[1][0].ViolationCount < groups[0][0].ViolationCount:
 		e.isDisputed = true
 		e.obstruct("the replica on %s differs from the other two but has fewer violations, so it may be the best copy; "+
-			"restore a backup, or run `carillon cluster rescue` on that node", groups[1][0].Node)
+			"restore a backup into new directories, or stop all nodes, copy their directories, and run `carillon cluster rescue` on that one",
+			groups[1][0].Node)
 		return e
 	default:
 		e.planRebuild(view, groups[1][0].Node, false)

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/certs"
@@ -102,6 +104,25 @@ func TestAnUpdateKeepsACertificateFromAnotherAuthority(t *testing.T) {
 	if got := m.changedBy(func() { m.install(exit.OK, "") }); got != "" {
 		t.Errorf("the update changed %q", got)
 	}
+}
+
+func TestALeftoverDirectoryDoesNotBringBackTheOldAuthority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := customizedMachine(t)
+		const unchecked = " --skip-node n1 --skip-node n2 --skip-node n3"
+		takeStep(t, "trust")
+		m.install(exit.OK, "")
+		check(t, os.Rename("prod/n1", "leftover"))
+		time.Sleep(time.Minute)
+		for _, step := range []string{"switch", "retire"} {
+			takeStep(t, step+unchecked)
+			m.install(exit.OK, "")
+		}
+		got := m.changedBy(func() { runLine(t, "install --from leftover --to etc/n1", exit.Failed, "is out of date") })
+		if got != "" {
+			t.Errorf("a refused update changed %q", got)
+		}
+	})
 }
 
 func TestWrongFilesAreNotInstalled(t *testing.T) {

@@ -1,6 +1,7 @@
 package clusterinit
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/internal/atomicfile"
@@ -216,6 +218,21 @@ func (u update) checkCertificate() error {
 	host, _, err := net.SplitHostPort(address)
 	if err == nil && pair.Leaf.VerifyHostname(host) != nil {
 		return fmt.Errorf("%s is for another node: it does not name %s", u.source.path(certFile), host)
+	}
+	return u.checkNotOutdated(pair.Leaf)
+}
+
+// checkNotOutdated refuses a leftover directory from an earlier run, which could bring back a retired authority or cluster secret. An
+// installed certificate that is damaged or not valid yet can always be replaced.
+func (u update) checkNotOutdated(offered *x509.Certificate) error {
+	chain, err := certs.Parse(u.installed.files[certFile])
+	if err != nil || len(chain) == 0 {
+		return nil
+	}
+	installed := chain[0]
+	if offered.NotBefore.Before(installed.NotBefore) && installed.NotBefore.Before(time.Now()) {
+		return fmt.Errorf("%s is out of date: its certificate is older than %s; delete the node's directory here and beside the kit, "+
+			"run 'carillon cluster init' again, and copy the new one", u.source.dir, u.installed.path(certFile))
 	}
 	return nil
 }

@@ -12,13 +12,17 @@ import (
 // maxRecoveryAge is also the threshold of the alarm archive-behind, which a node that has just started does not raise yet.
 const maxRecoveryAge = time.Minute
 
-func diskLoss(status *v1.GetClusterResponse) *v1.Survival {
+func (c *cluster) diskLoss() *v1.Survival {
+	status := c.status
 	a := status.Archive
 	if a == nil {
 		command := reconfigure(status, "--archive-to LOCATION", "--archive-to LOCATION --archive-recipient KEY")
 		return gap(remedy{"give every node an archive (serve --archive-to), and restart it", command}, "there is no continuous backup")
 	}
 	repair := remedy{"repair the archive's storage, or restart the nodes with working archive settings", serveCommand + " --archive-to LOCATION"}
+	if !c.hasQuorum() { // the outage stops the archive too, and a restart would make it worse
+		repair = remedy{"restore the quorum first, and do not restart running nodes; then check the archive again", statusCommand}
+	}
 	wait := remedy{"wait for the uploads, which need a leader for every shard", statusCommand}
 	age := max(0, status.Time.AsTime().Sub(a.RecoveryPoint.AsTime())) // it may come from another node's clock
 	isBehind := slices.ContainsFunc(status.Alarms, func(a *v1.Alarm) bool { return a.Name == "archive-behind" })

@@ -46,10 +46,11 @@ func (c *cluster) regionLossWithoutStandby() *v1.Survival {
 	if len(c.status.Nodes) == 1 {
 		return c.nodeLoss()
 	}
-	return gap(remedy{
-		"restart any node that has no region with one (cluster init --region, or serve --locality); then name a standby region, and add nodes there",
-		"carillon region set --home HOME --standby REGION",
-	}, "there is no standby region")
+	advice := "name a standby region, and add nodes there"
+	if unlabelled := c.unlabelled(regionOf); len(unlabelled) > 0 {
+		advice = "restart " + list(unlabelled) + " with a region (cluster init --region, or serve --locality), one node at a time; then " + advice
+	}
+	return gap(remedy{advice, "carillon region set --home HOME --standby REGION"}, "there is no standby region")
 }
 
 func (c *cluster) isInStandby(n *v1.Node) bool {

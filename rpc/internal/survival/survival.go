@@ -14,7 +14,7 @@ import (
 // unknown. The status lacks it, because unreachable nodes do not report their roles.
 func Assess(status *v1.GetClusterResponse, controlVoters int) []*v1.Survival {
 	c := newCluster(status, controlVoters)
-	node, zone, region, disks := c.nodeLoss(), c.zoneLoss(), c.regionLoss(), diskLoss(status)
+	node, zone, region, disks := c.nodeLoss(), c.zoneLoss(), c.regionLoss(), c.diskLoss()
 	node.Scope, zone.Scope = v1.FailureScope_FAILURE_SCOPE_NODE, v1.FailureScope_FAILURE_SCOPE_ZONE
 	region.Scope, disks.Scope = v1.FailureScope_FAILURE_SCOPE_REGION, v1.FailureScope_FAILURE_SCOPE_ALL_DISKS
 	return []*v1.Survival{node, zone, region, disks}
@@ -42,7 +42,7 @@ func reconfigure(status *v1.GetClusterResponse, initFlags, serveFlags string) st
 // startNodes returns the remedy for nodes that are down. An empty directory is safe only while every group has a quorum, and so has
 // all acknowledged writes.
 func (c *cluster) startNodes(names []string) remedy {
-	if len(c.leaderless) > 0 || slices.ContainsFunc(c.groups, func(g group) bool { return len(g.working) <= g.voters/2 }) {
+	if !c.hasQuorum() {
 		return remedy{"start or reconnect " + list(names) + " with their data, and wipe nothing; only if a majority of the disks is lost, " +
 			"run 'carillon cluster rescue' as the runbook describes", serveCommand}
 	}
@@ -93,3 +93,8 @@ func isGone(n *v1.Node) bool      { return n.State == v1.StoreState_STORE_STATE_
 func isReachable(n *v1.Node) bool { return !n.Unreachable && !isGone(n) }
 func isDown(n *v1.Node) bool      { return n.Unreachable && !isGone(n) }
 func isDraining(n *v1.Node) bool  { return n.State == v1.StoreState_STORE_STATE_DRAINING }
+
+// hasQuorum reports whether every shard has a leader, and every group a working majority.
+func (c *cluster) hasQuorum() bool {
+	return len(c.leaderless) == 0 && !slices.ContainsFunc(c.groups, func(g group) bool { return len(g.working) <= g.voters/2 })
+}

@@ -52,7 +52,7 @@ func TestASingleNodeIsNotGivenCommandsThatNeedACluster(t *testing.T) {
 	}
 }
 
-func TestAnEmptyDirectoryIsAdvisedOnlyWhileThereIsAQuorum(t *testing.T) {
+func TestWipingAndRestartingAreAdvisedOnlyWhileThereIsAQuorum(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change    func(*fixture)
 		hasQuorum bool
@@ -64,9 +64,13 @@ func TestAnEmptyDirectoryIsAdvisedOnlyWhileThereIsAQuorum(t *testing.T) {
 	} {
 		f := protected()
 		tc.change(f)
+		f.Archive.Problem = "control plane unavailable"
 		var remedies string
 		for _, s := range Assess(f.GetClusterResponse, f.controlVoters) {
 			remedies += s.Remedy + "\n"
+		}
+		if strings.Contains(remedies, "restart the nodes") != tc.hasQuorum {
+			t.Errorf("%s: the remedies for a failing archive are:\n%s", name, remedies)
 		}
 		if strings.Contains(remedies, "empty") != tc.hasQuorum || strings.Contains(remedies, "cluster rescue") == tc.hasQuorum {
 			t.Errorf("%s: the remedies are:\n%s", name, remedies)
@@ -103,6 +107,7 @@ func TestGapsFollowTheCurrentState(t *testing.T) {
 		}, "ZONE", "carillon cluster undrain n2"},
 
 		"one region":      {func(f *fixture) { f.Regions = nil }, "REGION", "carillon region set"},
+		"no region":       {func(f *fixture) { f.Regions, f.Nodes[0].Locality.Region = nil, "" }, "REGION", "restart n0 with a region"},
 		"three regions":   {func(f *fixture) { f.Regions, f.Nodes[0].Locality.Region, f.Nodes[1].Locality.Region = nil, "x", "y" }, "", "any one region"},
 		"no standby node": {func(f *fixture) { f.Regions.Standby = "asia" }, "REGION", "start nodes in asia"},
 		"standby down":    {func(f *fixture) { f.stop(3); f.controlVoters = 0 }, "REGION", "start or reconnect n3"},

@@ -3,6 +3,7 @@ package clusterinit
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -80,6 +81,11 @@ func (r report) explain(print output.Notices, before, after layout) error {
 		steps[0] = "Copy each new node's directory to its machine, and there: sudo install -o carillon -m 600 NODE/* " + unitConfigDir
 		start = "sudo systemctl enable --now carillon"
 	}
+	hasShrunk := len(after.Nodes)+len(after.Standbys) < len(before.Nodes)+len(before.Standbys)
+	onlyRemoves := hasShrunk && !slices.ContainsFunc(r.Nodes, func(n nodeReport) bool { return n.isNew })
+	if onlyRemoves {
+		steps = nil
+	}
 	if after.Archive.isS3() && !after.Archive.UseRole {
 		steps = append(steps, "Give each node credentials for the bucket, and keep a way to get new ones: the kit has none.")
 	}
@@ -96,7 +102,10 @@ func (r report) explain(print output.Notices, before, after layout) error {
 	if before.exists() && after.StandbyRegion != "" && before.StandbyRegion != after.StandbyRegion {
 		steps = append(steps, "If the cluster is running: carillon region set --home "+after.Region+" --standby "+after.StandbyRegion)
 	}
-	steps = append(steps, "Start every new node: "+start,
+	if !onlyRemoves {
+		steps = append(steps, "Start every new node: "+start)
+	}
+	steps = append(steps,
 		"Check the cluster: export "+connection.ConfigVariable+"="+output.ShellWords(contexts)+"; carillon cluster status",
 		"Move "+output.Escape(r.RecoveryKit)+" to offline storage. You need it to renew certificates, add nodes or read an archive.")
 	return printSteps(print, steps...)

@@ -22,7 +22,7 @@ RACE_TEST = $(WITH_CGO) GORACE=atexit_sleep_ms=0 $(GO_TEST) -race
 
 PACKAGES = $(patsubst github.com/carillon-scheduler/carillon%,.%,$(shell $(GO) list ./...))
 # The tests of these packages only compute, and have no timeouts in real time.
-PURE = ./fsm ./wheel ./cron ./internal/tzdata ./internal/tzdata/gen ./integration/sim
+PURE = ./fsm ./wheel ./cron ./internal/base/tzdata ./internal/base/tzdata/gen ./integration/sim
 # $(call concurrent,DIRS) lists the packages under DIRS whose code or tests start goroutines, directly or by starting a server.
 # The race detector would only slow the other packages down.
 STARTS_GOROUTINES = ^[[:space:]]*go [[:alpha:](]|\.Go\(|AfterFunc\(|httptest\.New[[:alpha:]]*Server|synctest\.|node\.(Start|Run)\(|clienttest\.
@@ -241,7 +241,7 @@ PRETTIER = xargs typescript/node_modules/.bin/prettier
 .PHONY: lint-width lint-ts-format fmt-ts
 lint-width: ## Check that new source files have no line of more than 140 columns
 	@$(call sources,'*.go' '*.proto' '*.ts' '*.js' ':!*.pb.go' ':!*.connect.go') | LC_ALL=C.UTF-8 xargs grep -lE '.{141}' | \
-	  .ci/allow-old-files .ci/exempt/long-lines 853 'has a line of more than 140 columns'
+	  .ci/allow-old-files .ci/exempt/long-lines 851 'has a line of more than 140 columns'
 
 lint-ts-format: typescript/node_modules ## Check that new TypeScript files are formatted with Prettier
 	@$(call sources,'*.ts') | $(PRETTIER) --list-different --ignore-path /dev/null | \
@@ -286,7 +286,7 @@ gen: ## Generate Go code and the OpenAPI document from the proto files
 	$(TOOL) buf generate --template buf.gen.openapi.yaml
 
 check-gen: gen ## Check that the generated code is up to date
-	@git diff --exit-code -- proto internal/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
+	@git diff --exit-code -- proto internal/api/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
 check-compat: test-binary build-ts ## Check that the public interfaces are compatible with every release, and test the checks
 	CARILLON_TEST_BINARY='$(TEST_BINARY)' $(GO) run ./integration/compat check

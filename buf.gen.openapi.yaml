@@ -5,6 +5,6 @@ inputs:
     paths:
       - proto/carillon/v1
 plugins:
-  - local: ["go", "run", "./internal/openapi/gen"]
-    out: internal/openapi
+  - local: ["go", "run", "./internal/api/openapi/gen"]
+    out: internal/api/openapi
     strategy: all

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 )
 
 // fleet manages the server processes under test: a single node, or a cluster on this machine.

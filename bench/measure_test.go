@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/testnet"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 )
 
 // virtualWaits are the waits of a run on synctest's clock.

@@ -12,7 +12,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testminio"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testminio"
 )
 
 // startMinIO starts a server with the bucket "backups", and directs the commands to it.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 )
 
 func TestAQueueBetweenTwoJobsIsIdle(t *testing.T) {

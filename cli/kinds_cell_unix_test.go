@@ -17,7 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/idhash"
+	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 )
 
 type jobKind struct{ name, flags string }

@@ -16,9 +16,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
-	"github.com/carillon-scheduler/carillon/internal/callspec"
-	"github.com/carillon-scheduler/carillon/internal/paging"
-	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/paging"
+	"github.com/carillon-scheduler/carillon/internal/api/warning"
 )
 
 // policy holds the timing of a call's tries. Whether a retry is safe is declared in the

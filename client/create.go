@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
-	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

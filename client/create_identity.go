@@ -3,7 +3,7 @@ package client
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/internal/jobid"
+	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

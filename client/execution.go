@@ -15,7 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/capture"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
-	"github.com/carillon-scheduler/carillon/internal/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

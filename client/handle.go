@@ -7,8 +7,8 @@ import (
 	"reflect"
 
 	"github.com/carillon-scheduler/carillon/client/internal/values"
-	"github.com/carillon-scheduler/carillon/internal/jobheader"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 )
 
 // Handle adapts a function with a typed payload and result to a [Handler]. Both types

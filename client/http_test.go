@@ -13,7 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 )
 
 // serve makes a server reachable over HTTP/2 without TLS, as a node is, and counts its connections.

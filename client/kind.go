@@ -16,7 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
 	"github.com/carillon-scheduler/carillon/client/internal/throttle"
 	"github.com/carillon-scheduler/carillon/client/internal/values"
-	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 )
 
 // hintingNodes adds headers to the responses of a pair, and serves its health checks, except at the host "proxy".

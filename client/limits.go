@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 )
 
 // DefaultTimeout is the timeout, including retries, of calls whose context has no

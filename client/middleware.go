@@ -6,7 +6,7 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 )
 
 // Middleware wraps a [Handler] to run code before and after every attempt, for example

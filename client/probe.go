@@ -9,7 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

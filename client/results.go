@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/values"
-	"github.com/carillon-scheduler/carillon/internal/paging"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/api/paging"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
-	"github.com/carillon-scheduler/carillon/internal/callspec"
-	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

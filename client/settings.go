@@ -5,7 +5,7 @@ import (
 	"errors"
 	"iter"
 
-	"github.com/carillon-scheduler/carillon/internal/paging"
+	"github.com/carillon-scheduler/carillon/internal/api/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/internal/staleness"
+	"github.com/carillon-scheduler/carillon/internal/api/staleness"
 )
 
 // Staleness collects the age of stale reads: calls whose request sets Stale or

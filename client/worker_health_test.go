@@ -16,7 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
 	"github.com/carillon-scheduler/carillon/client/internal/throttle"
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
-	"github.com/carillon-scheduler/carillon/internal/panics"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/base/panics"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

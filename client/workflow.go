@@ -6,7 +6,7 @@ import (
 	"iter"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/paging"
+	"github.com/carillon-scheduler/carillon/internal/api/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -27,7 +27,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 )
 
 // ExitTempFail is the exit code with which a program snoozes its execution: nothing

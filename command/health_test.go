@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 )
 
 func TestARunnerIsUnhealthyWhileItsProgramCannotStart(t *testing.T) {

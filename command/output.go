@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 )
 
 // maxLine limits the bytes of output in one log record. Longer lines are split.

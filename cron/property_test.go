@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // jumpyZones are some in which much happens.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/reconcile"
+	"github.com/carillon-scheduler/carillon/internal/shard/reconcile"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 )
 
 func TestMovingACrontabLineChangesOnlyItsPosition(t *testing.T) {

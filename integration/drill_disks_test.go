@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

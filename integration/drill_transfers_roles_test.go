@@ -15,7 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
-	"github.com/carillon-scheduler/carillon/internal/dburl"
+	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 )
 
 const (

@@ -64,7 +64,7 @@ func sources(t *testing.T) []file {
 func TestPureCore(t *testing.T) {
 	forbidden := []string{"time", "math/rand", "math/rand/v2", "crypto/rand", "os", "log", "log/slog", "sync", "net", "context", "io/fs"}
 	for _, f := range sources(t) {
-		if !matchesPackage("fsm/... wheel internal/idhash", f.pkg) {
+		if !matchesPackage("fsm/... wheel internal/api/idhash", f.pkg) {
 			continue
 		}
 		for _, imp := range f.imports {

@@ -21,9 +21,9 @@ var importBans = []struct{ from, to, except string }{
 	{"node/...", "rpc/... internal/console/...", "node"},
 	{"rpc/...", "node/... store internal/console/...", ""},
 	{"{client,command,relay,notify,bench}/... internal/console/...", serverPackages, "client/clienttest"},
-	{"{client,command,relay,notify}/...", "internal/{console,access,httpserver}/...", "client/clienttest"},
+	{"{client,command,relay,notify}/...", "internal/{console,api/access}/... internal/base/httpserver/...", "client/clienttest"},
 	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
-	{"{client,command,relay,notify}/... " + serverPackages, "internal/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
+	{"{client,command,relay,notify}/... " + serverPackages, "internal/base/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
 	{"cli/internal/{cmd,flags,connection,output,exit}", serverPackages, ""},
 	{"node/{dispatch,expand,control} internal/control/...", "store", ""},
 	{"node/{route,peer,replica,dispatch,expand}", "internal/control/...", ""},
@@ -33,14 +33,14 @@ var importBans = []struct{ from, to, except string }{
 
 // importLimits name all that some packages may import directly from a part of the module.
 var importLimits = []struct{ from, within, only string }{
-	{"fsm/...", "...", "fsm/... internal/{idhash,jobheader,taskname,truncate} proto/carillon/storage/v1"},
-	{"internal/taskname", "...", "internal/truncate"},
-	{"wheel cron internal/{idhash,jobheader,truncate} node/clock", "...", ""},
+	{"fsm/...", "...", "fsm/... internal/api/{idhash,jobheader,taskname} internal/base/truncate proto/carillon/storage/v1"},
+	{"internal/api/taskname", "...", "internal/base/truncate"},
+	{"wheel cron internal/api/{idhash,jobheader} internal/base/truncate node/clock", "...", ""},
 	{"store", "...", "fsm"},
 	{"node/dispatch/internal/{timers,tick,fair,permits,tally}", "node/dispatch/...", "node/dispatch/internal/timing"},
 	{"node/dispatch/internal/scan", "node/dispatch/...", "node/dispatch/internal/timers"},
 	{"node/dispatch/internal/{ready,leases}", "node/dispatch/internal/{ready,leases}", ""},
-	{"cli/... client/clienttest", serverPackages + " internal/{backend,shard,query,eventlog}", "node"},
+	{"cli/... client/clienttest", serverPackages + " internal/server/backend internal/shard internal/shard/{query,eventlog}", "node"},
 }
 
 // dependencyOwners name the packages that may import a third party.
@@ -52,14 +52,14 @@ var dependencyOwners = map[string]string{
 	"connectrpc.com/...":                      "{rpc,client,cli,proto}/... bench internal/console node/route node/internal/{calls,export,failover,repair,resultwait,splitter} integration/sim",
 	"github.com/urfave/cli/...":               "cli cli/internal/...",
 	"go.yaml.in/yaml/...":                     "cli/manifest cli/internal/{convert,configfile,yamlwidth}",
-	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/connector client client/sqljobs",
-	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/spans node node/internal/cluster node/route",
+	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/api/connector client client/sqljobs",
+	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/base/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
-	"github.com/{minio/minio-go,aws}/...":     "internal/{objstore,testminio}",
-	"filippo.io/age/...":                      "internal/archive integration/compat",
-	"github.com/jackc/...":                    "internal/dburl client/sqljobs/pgxjobs examples/go bench/peers",
-	"github.com/go-sql-driver/...":            "internal/dburl",
-	"modernc.org/...":                         "internal/dburl",
+	"github.com/{minio/minio-go,aws}/...":     "internal/backup/objstore internal/testutil/testminio",
+	"filippo.io/age/...":                      "internal/backup/archive integration/compat",
+	"github.com/jackc/...":                    "internal/base/dburl client/sqljobs/pgxjobs examples/go bench/peers",
+	"github.com/go-sql-driver/...":            "internal/base/dburl",
+	"modernc.org/...":                         "internal/base/dburl",
 	"github.com/emersion/...":                 "notify",
 	"github.com/sony/gobreaker/...":           "relay",
 }
@@ -233,8 +233,8 @@ func TestLayerViolationsAreReported(t *testing.T) {
 	table, actual := readLayers(t), readImports(t)
 	table["internal/removed"] = 0
 	for _, c := range []struct{ pkg, imp, want string }{
-		{"internal/shard", "internal/query", "internal/shard imports internal/query, but it is in a higher row"},
-		{"internal/mesh", "rpc", "banned dependency: node/peer -> internal/mesh -> rpc"},
+		{"internal/shard", "internal/shard/query", "internal/shard imports internal/shard/query, but it is in a higher row"},
+		{"internal/server/mesh", "rpc", "banned dependency: node/peer -> internal/server/mesh -> rpc"},
 		{"rpc", "node/clock", "banned dependency: rpc -> node/clock"},
 		{"client", "fsm", "banned dependency: relay -> client -> fsm"},
 		{"internal/console", "internal/shard", "banned dependency: internal/console -> internal/shard -> fsm"},

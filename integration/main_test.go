@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
-	"github.com/carillon-scheduler/carillon/internal/testdb"
-	"github.com/carillon-scheduler/carillon/internal/testminio"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testminio"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 func TestMain(m *testing.M) {

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
 )
 
 // plantedMarker is valid base64, so it looks the same in a JSON bytes field and in text. plantedBytes is its decoded form.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/tzdata"
+	"github.com/carillon-scheduler/carillon/internal/base/tzdata"
 )
 
 // patchedVersion sorts after the built-in version, whichever that is.

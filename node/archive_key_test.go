@@ -10,10 +10,10 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/internal/objstore"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 func newArchiveKey(t *testing.T) (recipients []string, keys archive.Keys) {

@@ -3,9 +3,9 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/undo"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/undo"
 	"github.com/carillon-scheduler/carillon/node/internal/backupcheck"
 )
 

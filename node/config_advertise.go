@@ -5,7 +5,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 )
 

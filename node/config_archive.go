@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/internal/objstore"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 )
 
 // Archive configures the continuous backup; see docs/operations/backup.md. Zero durations and sizes select the defaults.

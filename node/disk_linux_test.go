@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // Opening a named pipe without a reader blocks, as opening a file on a frozen file system does.

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 type keyedAuthenticator struct {

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/throughput"
+	"github.com/carillon-scheduler/carillon/internal/server/throughput"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/carillon-scheduler/carillon/internal/restoreplan"
+	"github.com/carillon-scheduler/carillon/internal/backup/restoreplan"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
 )
 

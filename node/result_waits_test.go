@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 func TestANodeWithoutAReplicaForwardsAWaitToTheLeader(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 func TestTheStatusSaysWhatTheClusterWouldSurviveNow(t *testing.T) {

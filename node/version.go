@@ -3,7 +3,7 @@ package node
 import (
 	"runtime/debug"
 
-	"github.com/carillon-scheduler/carillon/internal/version"
+	"github.com/carillon-scheduler/carillon/internal/base/version"
 )
 
 // Version is the build's version, such as "0.5.0" for a release or "0.5.0-dev+0123456789ab" for a development build.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // BenchmarkVirtualClock advances a virtual clock by minutes over a thousand jobs of every minute, due at 60 instants of it:

@@ -22,7 +22,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // Security is how the connection to an SMTP server is protected.

@@ -9,9 +9,9 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
-	"github.com/carillon-scheduler/carillon/internal/jobtitle"
-	"github.com/carillon-scheduler/carillon/internal/shellword"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/text/shellword"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

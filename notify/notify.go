@@ -36,9 +36,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/grace"
-	"github.com/carillon-scheduler/carillon/internal/jobtitle"
-	"github.com/carillon-scheduler/carillon/internal/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/grace"
+	"github.com/carillon-scheduler/carillon/internal/base/panics"
+	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

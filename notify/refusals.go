@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 )
 
 // Refusal is a change to the definitions of jobs that was not applied, such as an edit of a crontab with errors.

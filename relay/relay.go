@@ -33,7 +33,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 )
 
 // Config specifies where and how executions are delivered. All fields except Secrets,

@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -11,8 +11,8 @@ import (
 	"unicode"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 )
 
 // response is the result of one HTTP request.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/throughput"
+	"github.com/carillon-scheduler/carillon/internal/server/throughput"
 )
 
 func TestThroughputSumsTheNodesAndNamesThoseWithoutAReport(t *testing.T) {

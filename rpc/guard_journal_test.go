@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

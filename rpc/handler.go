@@ -3,8 +3,8 @@ package rpc
 import (
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
-	"github.com/carillon-scheduler/carillon/internal/spans"
+	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/base/spans"
 	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"

@@ -3,10 +3,10 @@ package rpc
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/backend"
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
-	"github.com/carillon-scheduler/carillon/internal/query"
-	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/server/roster"
+	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/quota"
 	"github.com/carillon-scheduler/carillon/rpc/internal/service/activity"

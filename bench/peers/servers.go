@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/freeport"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 )
 
 const startTimeout = 3 * time.Minute

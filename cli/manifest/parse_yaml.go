@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // parseYAML calls document with each document of src that is not empty.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
-	"github.com/carillon-scheduler/carillon/internal/idhash"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/api/idhash"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // Stdin is the path of standard input.

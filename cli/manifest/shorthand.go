@@ -3,7 +3,7 @@ package manifest
 import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 )
 
 // shorthand fills m from a value that stands for its field inner, such as `every: 2h`.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
-	"github.com/carillon-scheduler/carillon/internal/dburl"
+	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 )
 
 func (f *fixture) connect(url string) *sql.DB {

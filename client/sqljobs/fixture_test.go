@@ -17,7 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
-	"github.com/carillon-scheduler/carillon/internal/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/grace"
-	"github.com/carillon-scheduler/carillon/internal/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/grace"
+	"github.com/carillon-scheduler/carillon/internal/base/panics"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -62,7 +62,7 @@ var cachingPackages = []string{
 	"node/dispatch/internal/permits", "fsm/internal/permits", "fsm/internal/executions", // up to 4,096 full token buckets in a shard
 	"node/dispatch/internal/tally", "node/dispatch/internal/ready", // recent starts, and recently polled queues
 	"store", "node/replica", // rows and log entries
-	"internal/h2conn", "client/internal/transport", // recently closed connections; open ones show as goroutines
+	"internal/base/h2conn", "client/internal/transport", // recently closed connections; open ones show as goroutines
 }
 
 // tolerance returns the growth that counts as noise. For a count, it is far less than a leak of one item a week.

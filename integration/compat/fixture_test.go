@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/jobid"
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/api/jobid"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 )
 
 func TestMain(m *testing.M) {

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 )
 
 // The addresses exist only in the test's own network namespace, which has no route to anything else.

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/freeport"
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
-	"github.com/carillon-scheduler/carillon/internal/testdb"
+	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 )
 
 func TestMain(m *testing.M) {

@@ -13,9 +13,9 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/dburl"
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
-	"github.com/carillon-scheduler/carillon/internal/testdb"
+	"github.com/carillon-scheduler/carillon/internal/base/dburl"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/idhash"
+	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

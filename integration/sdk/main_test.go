@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 )
 
 // hangTimeout limits every wait. It only guards against a hang.

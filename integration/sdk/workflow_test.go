@@ -15,7 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/mesh"
+	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // open reports whether traffic passes from one node to another, on the path that the sender has chosen.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/slowness"
+	"github.com/carillon-scheduler/carillon/internal/server/slowness"
 )
 
 // stallTimeout is how long a peer's sync may be pending before the peer is suspected, as in package peer.

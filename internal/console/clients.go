@@ -10,7 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	api "github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -1,7 +1,7 @@
 package console
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

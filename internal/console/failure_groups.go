@@ -3,9 +3,9 @@ package console
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
-	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

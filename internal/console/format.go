@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
-	"github.com/carillon-scheduler/carillon/internal/jobtitle"
-	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
 )
 
 const timeLayout = "2006-01-02 15:04:05"

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/internal/jobform"
-	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/warning"
+	"github.com/carillon-scheduler/carillon/internal/console/jobform"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

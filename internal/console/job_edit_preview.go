@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/jobform"
+	"github.com/carillon-scheduler/carillon/internal/console/jobform"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

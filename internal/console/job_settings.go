@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/jobform"
+	"github.com/carillon-scheduler/carillon/internal/console/jobform"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/internal/jobtitle"
-	"github.com/carillon-scheduler/carillon/internal/statename"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 )
 
 // PublicURL is the address at which browsers reach the console. The zero value means that it is unknown.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/cronwords"
+	"github.com/carillon-scheduler/carillon/internal/console/cronwords"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

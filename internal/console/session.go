@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // A session is two sealed cookies: its token, and the secret that renews the token. Nodes store neither, so any of them can renew

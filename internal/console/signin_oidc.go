@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // Signing in through OpenID Connect takes two requests. startOIDC seals the attempt's secrets into a cookie that is named after its

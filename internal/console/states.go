@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
 )
 
 // badge is the data of the part "state". Tone is the class that colors it, and Reason explains it on the pages that have room.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/staleness"
+	"github.com/carillon-scheduler/carillon/internal/api/staleness"
 )
 
 // Source finds and reads shards, but cannot change them. The shards may differ from one call of Shards to the next.

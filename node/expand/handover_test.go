@@ -8,8 +8,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
-	"github.com/carillon-scheduler/carillon/internal/tzdata"
+	"github.com/carillon-scheduler/carillon/internal/base/tzdata"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/schedule"
 )

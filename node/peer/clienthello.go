@@ -8,7 +8,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 )
 
 // maxClientHello bounds the bytes that are buffered to identify a TLS connection. Real clients send about 2 KiB.

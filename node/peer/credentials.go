@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 )
 
 // ServerName is the DNS name in every node's certificate. A node's identity does not depend on its host name or address.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/slowness"
+	"github.com/carillon-scheduler/carillon/internal/server/slowness"
 )
 
 // detector is the failure detector. It suspects a peer when no heartbeat has arrived from it for heartbeatTimeout, when

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/mesh"
+	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // Mesh makes a node's connections to the other nodes. If the link to one of them is cut, it connects through nodes that still

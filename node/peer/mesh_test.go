@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/mesh"
+	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // meshNode is a Mesh and a Mux on a real port. Its bulk connections echo, and it cannot dial the addresses in blocked.

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/mesh"
+	"github.com/carillon-scheduler/carillon/internal/server/mesh"
 )
 
 // On a ProtoRelay connection the dialer sends an address. The relay connects to it, and responds with an error message that is empty

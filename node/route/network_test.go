@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/carillon-scheduler/carillon/internal/testnet"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 )
 
 // network connects HTTP servers in memory, by address, so that tests can run on synctest's clock.

@@ -46,7 +46,7 @@ function identified(request: CreateJobRequest, idempotencyKey: string): CreateJo
 const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 let lastMicros = 0;
 
-/** Returns an id that sorts after the earlier ones, in the format of internal/jobid: 9 digits of microseconds, and 11 random digits. */
+/** Returns an id that sorts after the earlier ones, in the format of internal/api/jobid: 9 digits of microseconds, and 11 random digits. */
 function newJobId(): string {
   lastMicros = Math.max(Date.now() * 1000, lastMicros + 1);
   let id = "";

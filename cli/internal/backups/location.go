@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/internal/objstore"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 )
 
 // s3Flags returns the flags that say how to reach a backup at s3://.

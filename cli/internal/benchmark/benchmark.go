@@ -18,7 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // benchGCPercent makes the benchmark collect garbage less often, because it shares the CPU with the server that it measures.

@@ -11,8 +11,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/certs"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 )
 
 // Command declares the certs command.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/clusterinit"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
 )
 
 // These files and directories hold the credentials of a secure local cluster.

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // marker ends the generated part of a configuration. The checksum of that part follows it, and reveals edits.

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // sameText compares the contents of two files, ignoring the white space that editors and transfers change.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

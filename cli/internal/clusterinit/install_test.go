@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
 )
 
 // customizedMachine installs n1, and makes the changes that an operator may make on its machine.

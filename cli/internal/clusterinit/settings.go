@@ -14,7 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
 	"github.com/carillon-scheduler/carillon/cli/internal/serve"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // layoutFlags maps settings to the flags that own them. The kit's recovery commands would be wrong if its settings replaced these.

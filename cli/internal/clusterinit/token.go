@@ -3,7 +3,7 @@ package clusterinit
 import (
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 )
 
 // adminToken returns the kit's admin token, or "" if it has been retired.

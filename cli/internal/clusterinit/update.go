@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/configfile"
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
-	"github.com/carillon-scheduler/carillon/internal/certs"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // managedFiles are those that cluster init changes after it has created them. An update replaces no others, because the operator may

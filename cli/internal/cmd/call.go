@@ -19,7 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/warning"
+	"github.com/carillon-scheduler/carillon/internal/api/warning"
 )
 
 // defaultTimeout is the default of --timeout. It is short because the commands are mostly used interactively.

@@ -2,7 +2,7 @@ package connection
 
 import (
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/connector"
+	"github.com/carillon-scheduler/carillon/internal/api/connector"
 )
 
 // ForConnector returns a client of the node that runs a connector. The caller closes it.

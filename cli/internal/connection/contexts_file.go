@@ -18,8 +18,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
 	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 const (

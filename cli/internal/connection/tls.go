@@ -8,7 +8,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // MaxPEMFileBytes is the size of the largest accepted certificate or key file. A system's whole bundle is about 250 KiB.

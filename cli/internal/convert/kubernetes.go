@@ -16,7 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/yamlwidth"
 	"github.com/carillon-scheduler/carillon/cron"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/jobtitle"
+	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 )
 
 // ScriptType is the content type of a payload that is a shell script.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 )
 
 // maxRemovedLines is the number of removed lines whose MAILTO is remembered.

@@ -9,7 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

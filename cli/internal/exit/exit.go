@@ -16,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/nodeerr"
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 )
 
 // Exit codes. docs/reference/cli.md describes them.

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/internal/statename"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 )
 
 // ReadDuration reads a flag that holds a duration. It returns nil if the flag is not set.

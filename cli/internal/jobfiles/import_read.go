@@ -18,8 +18,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
 	"github.com/carillon-scheduler/carillon/cli/manifest"
-	"github.com/carillon-scheduler/carillon/internal/userinput"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

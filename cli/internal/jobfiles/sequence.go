@@ -12,8 +12,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/idhash"
-	"github.com/carillon-scheduler/carillon/internal/jobid"
+	"github.com/carillon-scheduler/carillon/internal/api/idhash"
+	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

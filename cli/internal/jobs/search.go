@@ -12,7 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/paging"
+	"github.com/carillon-scheduler/carillon/internal/api/paging"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -19,7 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/panics"
 	"github.com/carillon-scheduler/carillon/notify"
 )
 

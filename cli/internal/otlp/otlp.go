@@ -15,7 +15,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/time/rate"
 
-	"github.com/carillon-scheduler/carillon/internal/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/panics"
 )
 
 // flushTimeout limits how long an unreachable collector delays the end of the process.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
 )
 
 func must(t *testing.T, err error) {

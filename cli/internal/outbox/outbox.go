@@ -16,8 +16,8 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
-	"github.com/carillon-scheduler/carillon/internal/dburl"
-	"github.com/carillon-scheduler/carillon/internal/usertext"
+	"github.com/carillon-scheduler/carillon/internal/base/dburl"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 const (

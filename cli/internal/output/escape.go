@@ -9,7 +9,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/internal/shellword"
+	"github.com/carillon-scheduler/carillon/internal/text/shellword"
 )
 
 // Escape replaces everything that a terminal would not show as itself with a Go escape sequence: control characters, line breaks,

@@ -8,7 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

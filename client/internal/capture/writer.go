@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

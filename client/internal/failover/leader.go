@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 )
 
 // maxSearchWait is for how long a search holds up long polls.

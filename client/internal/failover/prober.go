@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 )
 
 // Health is the result of probing a node. Greater is better.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 )
 
 // Spreader moves the client to a random node that leads shards, when none leads most of them. Otherwise the node at the first address

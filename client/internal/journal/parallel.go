@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 )
 
 var errGoexit = errors.New("a parallel branch called runtime.Goexit")

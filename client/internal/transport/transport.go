@@ -14,8 +14,8 @@ import (
 	"connectrpc.com/connect"
 	"go.opentelemetry.io/otel/propagation"
 
-	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
-	"github.com/carillon-scheduler/carillon/internal/h2conn"
+	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/base/h2conn"
 )
 
 // plainDial returns a dial function for unencrypted HTTP/2.

@@ -18,8 +18,8 @@ import (
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
 	"github.com/carillon-scheduler/carillon/client/sqljobs/pgxjobs"
-	"github.com/carillon-scheduler/carillon/internal/dburl"
-	"github.com/carillon-scheduler/carillon/internal/testdb"
+	"github.com/carillon-scheduler/carillon/internal/base/dburl"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

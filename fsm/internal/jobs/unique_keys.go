@@ -12,8 +12,8 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
-	"github.com/carillon-scheduler/carillon/internal/idhash"
-	"github.com/carillon-scheduler/carillon/internal/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/api/idhash"
+	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -1,8 +1,8 @@
 package rows
 
 import (
-	"github.com/carillon-scheduler/carillon/internal/jobheader"
-	"github.com/carillon-scheduler/carillon/internal/taskname"
+	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // fleet is an in-memory cluster on virtual time, whose shards reach their desired placement immediately. Every store

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // storesFrom parses stores written as single letters with marks: "a" is up and long live, "a-" is briefly unreachable,

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // regionView is viewFrom for a cluster whose stores a to f are in the region eu, u to z in us, and o in neither. A shard's standbys

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // membersFrom parses members written as the letters of their stores. "a?" is a learner and "a*" is etcd's leader.

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 // inZones puts each store of v in the zone named by the letter at its position. A dot stands for no locality.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 )
 

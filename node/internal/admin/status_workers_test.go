@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/roster"
+	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 )
 
 // maxNames limits how many shards or nodes a message lists.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 )
 
 func TestTheCorruptRowAlarmEndsWhenReadsStopFailing(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
-	"github.com/carillon-scheduler/carillon/internal/objstore"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/objstore"
 )
 
 // recordTimeout limits how long an outage of the control plane delays a round of a node that has its history.

@@ -3,7 +3,7 @@ package archiver
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/backend"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 )
 
 // Status describes the cluster's archive, as far as this node knows. It never blocks.

@@ -3,7 +3,7 @@ package archiver
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 )
 
 // progress is what the archive is known to have of one shard. Like a catalog, it joins a run of the log to a base within it:

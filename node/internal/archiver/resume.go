@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 )
 
 // resumer finds out where the archive's logs end after a start. It checks that the shards have the same entries, because they do

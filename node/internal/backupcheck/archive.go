@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/archive"
+	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	"github.com/carillon-scheduler/carillon/node/internal/replay"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
 	"github.com/carillon-scheduler/carillon/node/replica"

@@ -6,7 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backup"
-	"github.com/carillon-scheduler/carillon/internal/undo"
+	"github.com/carillon-scheduler/carillon/internal/backup/undo"
 	"github.com/carillon-scheduler/carillon/node/internal/restore"
 	"github.com/carillon-scheduler/carillon/store"
 )

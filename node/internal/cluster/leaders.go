@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/leaderhint"
+	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 )
 

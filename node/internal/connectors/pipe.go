@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // principalKey is the context key of a connector's identity. No request from the network can have it.

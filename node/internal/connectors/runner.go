@@ -13,9 +13,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/connector"
-	"github.com/carillon-scheduler/carillon/internal/panics"
-	"github.com/carillon-scheduler/carillon/internal/truncate"
+	"github.com/carillon-scheduler/carillon/internal/api/connector"
+	"github.com/carillon-scheduler/carillon/internal/base/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

@@ -15,7 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/connector"
+	"github.com/carillon-scheduler/carillon/internal/api/connector"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 

@@ -7,8 +7,8 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 )
 
 // Cap applies eventlog.Cap to the checkpoint of every consumer. The shards in ends must not be running. It may be repeated, and may

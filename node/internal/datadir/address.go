@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 )
 
 const addressFile = "address"

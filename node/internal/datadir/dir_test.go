@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/nodeerr"
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 )
 
 func openDir(t *testing.T, path string) *Dir {

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 )
 
 // A node's part in a failover is recorded in failoverFile. Renaming that to lastFailoverFile ends it, and atomically makes it the

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/nodeerr"
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 	"github.com/carillon-scheduler/carillon/store"
 )
 

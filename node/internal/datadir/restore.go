@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/atomicfile"
+	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
 )
 
 // The RESTORE file is the first thing that a restore writes and the last that it removes. It also stays after a failed restore has

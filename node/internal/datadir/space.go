@@ -3,7 +3,7 @@ package datadir
 import (
 	"fmt"
 
-	"github.com/carillon-scheduler/carillon/internal/nodeerr"
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 	"github.com/carillon-scheduler/carillon/store"
 )
 

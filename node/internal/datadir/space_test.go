@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/nodeerr"
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 )
 
 func TestAStartNeedsSixteenMiBOfFreeSpace(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/regroup"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 

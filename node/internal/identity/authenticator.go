@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // maxBearerBytes limits a bearer token. It leaves room for a JWT with a few hundred groups.

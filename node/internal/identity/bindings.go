@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // applyBindings adds the grants of the bindings that match a JWT to its caller, and a hint for each kind of near miss.

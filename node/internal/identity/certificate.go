@@ -9,7 +9,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 var (

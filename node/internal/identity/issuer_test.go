@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/certs"
+	"github.com/carillon-scheduler/carillon/internal/base/certs"
 )
 
 func fileWith(t *testing.T, content []byte) string {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // Narrow returns a token or binding that allows only what both an earlier and a later value of its record allow, or false if nothing

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 func TestANarrowedRecordAllowsOnlyWhatBothVersionsAllow(t *testing.T) {

@@ -23,8 +23,8 @@ import (
 
 	jose "github.com/go-jose/go-jose/v4"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
 type claims = map[string]any

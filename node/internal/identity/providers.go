@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // Providers are the issuers that a node trusts. Their names and URLs are distinct.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/taskfigures"
-	"github.com/carillon-scheduler/carillon/internal/taskname"
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
+	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
 )
 
 const (

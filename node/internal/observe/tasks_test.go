@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/taskfigures"
-	"github.com/carillon-scheduler/carillon/internal/taskname"
+	"github.com/carillon-scheduler/carillon/internal/api/taskname"
+	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
 )
 
 func oneRun(tenant, name string, kind taskname.Kind) []*taskfigures.Cell {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/h2conn"
+	"github.com/carillon-scheduler/carillon/internal/base/h2conn"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 

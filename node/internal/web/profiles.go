@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 
-	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 )
 
 // Profiles serves Go's runtime profiles under /debug/pprof/. It has its own port, so that it works while the node is starting or

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 )
 
 // maxProbeBytes limits the body of a health or metrics request. The body is never used.

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -2,7 +2,7 @@ package explain
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shellword"
+	"github.com/carillon-scheduler/carillon/internal/text/shellword"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/carillon-scheduler/carillon/internal/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/callspec"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -3,7 +3,7 @@ package guard
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/internal/access"
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
 // Unguarded is the default authenticator, limiter and audit log. It lets everything pass and records nothing.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/carillon-scheduler/carillon/internal/idhash"
-	"github.com/carillon-scheduler/carillon/internal/jobid"
+	"github.com/carillon-scheduler/carillon/internal/api/idhash"
+	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )

@@ -10,8 +10,8 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/shard/query"
 )
 
 // LevelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/internal/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/spans"
+	"github.com/carillon-scheduler/carillon/internal/base/spans"
 )
 
 func TestAnUntracedCallAllocatesNothingForItsSpan(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/scan"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"

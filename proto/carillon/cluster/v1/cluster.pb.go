@@ -322,7 +322,7 @@ type ProbeResponse struct {
 	// Identifies the responding process. Two processes with the same store_uuid are running on copies of one data
 	// directory.
 	BootId string `protobuf:"bytes,11,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// The store's history of runs, encoded by internal/lineage. Empty until the node has passed its start checks.
+	// The store's history of runs, encoded by internal/server/lineage. Empty until the node has passed its start checks.
 	History []byte `protobuf:"bytes,12,opt,name=history,proto3" json:"history,omitempty"`
 	// The latest run of the caller's store that this node knows of, in the same encoding. Empty if there is none.
 	AskerRun []byte `protobuf:"bytes,13,opt,name=asker_run,json=askerRun,proto3" json:"asker_run,omitempty"`

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/carillon-scheduler/carillon/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/explain"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"

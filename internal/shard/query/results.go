@@ -1,0 +1,71 @@
+package query
+
+import (
+	"context"
+
+	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+)
+
+// HasEnded reports whether e is in a final state. e may be nil.
+func HasEnded(e *storagev1.Execution) bool {
+	return e.GetState() >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+}
+
+// WaitJob returns the execution of a one-shot job once it has ended, or when the wait does. It returns nil if the job is paused.
+// If the job has been deleted and its id reused, it returns the execution of the job that the wait began with.
+func WaitJob(ctx context.Context, log *eventlog.Reader, job fsm.JobRef, wait eventlog.Wait) (e *storagev1.Execution, err error) {
+	var last fsm.Identity
+	err = log.Await(ctx, eventlog.Subject{Job: job}, wait, func(r fsm.Reader) (done bool, err error) {
+		e, err = findOneShot(r, job, &last)
+		fsm.ReadCancellation(r, e)
+		fsm.ReadNextRetry(r, e)
+		return HasEnded(e), err
+	})
+	return e, err
+}
+
+// findOneShot is one read of WaitJob. last is the identity of the execution at the previous read, or zero before the first.
+func findOneShot(r fsm.Reader, job fsm.JobRef, last *fsm.Identity) (*storagev1.Execution, error) {
+	found, ok := fsm.FindOneShot(r, job.Tenant, job.JobID)
+	switch {
+	case last.Incarnation != 0 && found.ID.Incarnation != last.Incarnation:
+		if e, _, ok := fsm.Find(r, last.String()); ok {
+			return e, nil
+		}
+		return nil, refuse(fsm.NotFound, "job %q in tenant %q was deleted during the wait", job.JobID, job.Tenant)
+	case !ok, found.Deleted && found.Execution == nil:
+		return nil, noJob(job)
+	case found.Recurring:
+		return nil, refuse(fsm.FailedPrecondition, "job %q is recurring, so it has no single result; wait for one of its executions instead", job.JobID)
+	case found.Execution == nil:
+		return nil, refuse(fsm.NotFound, "job %q in tenant %q has finished, and its result is no longer stored", job.JobID, job.Tenant)
+	}
+	if *last = found.ID; found.Paused {
+		return nil, nil
+	}
+	return found.Execution, nil
+}
+
+// WaitExecution returns an execution once it has ended, or when the wait does.
+func WaitExecution(ctx context.Context, log *eventlog.Reader, id fsm.Identity, wait eventlog.Wait) (e *storagev1.Execution, err error) {
+	err = log.Await(ctx, eventlog.Subject{Job: jobOf(id), Execution: id}, wait, func(r fsm.Reader) (done bool, err error) {
+		e, err = findAwaitedExecution(r, id)
+		fsm.ReadCancellation(r, e)
+		fsm.ReadNextRetry(r, e)
+		return HasEnded(e), err
+	})
+	return e, err
+}
+
+// findAwaitedExecution is fsm.Find, except that it also returns the execution of a paused one-shot job, which will exist again.
+func findAwaitedExecution(r fsm.Reader, id fsm.Identity) (*storagev1.Execution, error) {
+	if e, _, ok := fsm.Find(r, id.String()); ok {
+		return e, nil
+	}
+	if job, _ := fsm.FindOneShot(r, id.Tenant, id.JobID); job.Paused && job.ID == id {
+		return job.Execution, nil
+	}
+	return nil, noExecution(r, id)
+}

@@ -15,11 +15,13 @@ func TestEveryFieldOfACreateHasAJobOption(t *testing.T) {
 	var job client.Job
 	setNonZero(reflect.ValueOf(&job).Elem())
 	otherPayloads := []string{"payload_text", "payload_json"}
+	ofTheWait := []string{"wait", "payload_format"} // these describe the response to CreateAndWait, not the job
+	exempt := slices.Concat(otherPayloads, ofTheWait)
 	req := job.Request()
 	for _, message := range []proto.Message{req, req.Job, req.Job.Steps[0]} {
 		fields := message.ProtoReflect().Descriptor().Fields()
 		for i := range fields.Len() {
-			if field := fields.Get(i); !message.ProtoReflect().Has(field) && !slices.Contains(otherPayloads, field.TextName()) {
+			if field := fields.Get(i); !message.ProtoReflect().Has(field) && !slices.Contains(exempt, field.TextName()) {
 				t.Errorf("no field of Job sets %s", field.FullName())
 			}
 		}

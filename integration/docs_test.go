@@ -280,7 +280,7 @@ func TestGoClientGuideExamples(t *testing.T) {
 	mail := r.module(fences(t, gettingStarted, "Run a Go worker", 3)[0].text)
 	produce := fences(t, "../docs/guides/go-client.md", "Creating jobs", 1)[0].text
 	work := fences(t, "../docs/guides/go-client.md", "Running a worker", 1)[0].text
-	typed := fences(t, "../docs/guides/go-client.md", "Typed jobs", 4)
+	typed := fences(t, "../docs/guides/go-client.md", "Typed jobs", 5)
 	r.writes(filepath.Join(mail, "main.go"), `package main
 
 import (
@@ -310,8 +310,14 @@ func produceTyped(ctx context.Context, c *client.Client) error {
 	return err
 }
 
-func createQueue(ctx context.Context, c *client.Client) error {
+func createAndWait(ctx context.Context, c *client.Client) error {
 `+typed[3].text+`
+	fmt.Println("in one request:", result, receipt.ID != "")
+	return err
+}
+
+func createQueue(ctx context.Context, c *client.Client) error {
+`+typed[4].text+`
 	return err
 }
 
@@ -340,7 +346,7 @@ func main() {
 		log.Fatal(err)
 	}
 	go workTyped(context.Background(), c)
-	for _, step := range []func(context.Context, *client.Client) error{createQueue, produceTyped} {
+	for _, step := range []func(context.Context, *client.Client) error{createQueue, produceTyped, createAndWait} {
 		if err := step(context.Background(), c); err != nil {
 			log.Fatal(err)
 		}
@@ -352,7 +358,7 @@ func main() {
 `)
 	r.compile(mail)
 	w := r.leaves(mail, "go run .")
-	w.prints("created welcome-eve\n", "charged 500 cents\n", "sent hello Eve\n")
+	w.prints("created welcome-eve\n", "charged 500 cents\n", "in one request: charged 500 cents true\n", "sent hello Eve\n")
 	w.ctrlC()
 }
 

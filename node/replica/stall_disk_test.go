@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -125,9 +126,10 @@ func TestALeaseThatCommitsDuringADiskStallGetsItsFullDuration(t *testing.T) {
 				}
 				rig.expectLeases("during the stall", 1)
 				rig.expectLeases("right after it", 0)
-				time.Sleep(c.lease - time.Millisecond)
+				const timerGrain = 50 * time.Millisecond // the timer of a lease in its grace period fires no more often
+				time.Sleep(c.lease - timerGrain)
 				rig.expectLeases("in the lease's last moment", 0)
-				time.Sleep(time.Millisecond)
+				time.Sleep(timerGrain)
 				rig.expectLeases("after a whole lease without a heartbeat", 1)
 			})
 		})
@@ -138,14 +140,14 @@ func TestRepeatedDiskStallsDoNotKeepADeadWorkersLeaseForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := startLeaseRig(t, 30*time.Second, []uint64{1})
 		rig.expectLeases("before the stalls", 1)
-		for began := time.Now(); time.Since(began) < 11*time.Minute; time.Sleep(time.Second) {
+		// Only the second after each stall counts towards the lease's grace period, which begins when the third stall ends.
+		for stall := 1; stall <= 32; stall++ {
 			rig.disks[rig.leader].freeze(10 * time.Second)
 			rig.do(raiseToMaxLevel()) // any synced write
-			if time.Since(began) < 10*time.Minute {
-				rig.expectLeases(time.Since(began).String(), 0)
-			}
+			rig.expectLeases(fmt.Sprint("after stall ", stall), 0)
+			time.Sleep(time.Second)
 		}
-		rig.expectLeases("after the limit", 1)
+		rig.expectLeases("after a whole lease duration of service", 1)
 	})
 }
 

@@ -72,12 +72,13 @@ test("the pages of a list have 50 rows and show each once", async ({ page, open,
   await expect(page.getByRole("alert")).toContainText("Go to the first page");
 });
 
-test("a search that ends early says so and can be continued", async ({ page, open, api, tenant, queue, signInAs, checkPage }) => {
-  // The API leaves out what the visitor may not read, and one page examines at most 8 times 50 jobs.
-  const items = Array.from({ length: 401 }, (_, i) => ({ job: { tenant, queue, id: `hidden-${i}`, schedule: later } }));
-  await api("JobService/BatchCreateJobs", { items });
-  await signInAs("viewer", { queues: ["another"] });
-  await open("jobs");
+test("a search that ends early says so and can be continued", async ({ page, open, api, tenant, queue, checkPage }) => {
+  // With the newest first, one page examines at most 64 times 200 jobs of a shard. The tag keeps these in one shard.
+  for (let batch = 0; batch < 13; batch++) {
+    const items = Array.from({ length: 1000 }, (_, i) => ({ job: { tenant, queue, id: `{other}${batch}-${i}`, schedule: later } }));
+    await api("JobService/BatchCreateJobs", { items });
+  }
+  await open("jobs", { order: "newest", label: "team=none" });
   await expect(page.getByRole("heading", { name: "Nothing found so far" })).toBeVisible();
   await checkPage("jobs-unfinished");
   const more = page.getByRole("link", { name: "Continue searching" });

@@ -65,6 +65,10 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 release: ## Build archives, Debian packages and checksums for PLATFORMS in dist/ (needs zip and dpkg-deb)
 	GO='$(GO)' packaging/release dist '$(VERSION)' $(PLATFORMS)
 
+.PHONY: profile
+profile: build ## Renew the CPU profile that releases are optimized with (needs curl)
+	GO='$(GO)' packaging/renew-profile ./carillon packaging/cpu.pgo
+
 check-install: ## Install the last commit from an archive, a .deb, go install and npm pack, and run each
 	GO='$(GO)' packaging/check-install
 

@@ -1,6 +1,7 @@
 package testdb
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"net"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 const startTimeout = 2 * time.Minute
@@ -98,30 +100,14 @@ func (s *server) serve(builtIn string, stopSignal os.Signal, program string, arg
 	if s.admin, _, err = dburl.Open(s.url + builtIn); err != nil {
 		return err
 	}
-	log, err := os.Create(filepath.Join(s.dir, "log"))
+	p, err := launch.Start(s.command(program, args...))
 	if err != nil {
 		return err
 	}
-	defer log.Close()
-	cmd := s.command(program, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
 	s.stop = sync.OnceFunc(func() {
 		_ = s.admin.Close()
-		_ = cmd.Process.Signal(stopSignal)
-		<-ended
+		_ = p.Cmd.Process.Signal(stopSignal)
+		<-p.Exited
 	})
-	for deadline := time.Now().Add(startTimeout); ; time.Sleep(50 * time.Millisecond) {
-		if err = s.admin.Ping(); err == nil {
-			return nil
-		}
-		if len(ended) > 0 || time.Now().After(deadline) {
-			out, _ := os.ReadFile(log.Name())
-			return fmt.Errorf("%s did not start: %w\n%s", program, err, out)
-		}
-	}
+	return p.Explain(p.Await(context.Background(), startTimeout, s.admin.PingContext))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 const user, password = "carillon", "carillon-test-password"
@@ -21,7 +22,7 @@ const user, password = "carillon", "carillon-test-password"
 // Server is a running MinIO with the bucket "backups".
 type Server struct {
 	Client  minio.Core
-	process *exec.Cmd
+	process *launch.Process
 }
 
 // Start runs the minio program from PATH with its files in dir.
@@ -34,28 +35,26 @@ func Start(dir string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{*client, exec.Command("minio", "server", "--address", address, "--quiet", filepath.Join(dir, "minio"))}
-	s.process.Env = []string{
+	cmd := exec.Command("minio", "server", "--address", address, "--quiet", filepath.Join(dir, "minio"))
+	cmd.Env = []string{
 		"HOME=" + dir, "MINIO_ROOT_USER=" + user, "MINIO_ROOT_PASSWORD=" + password,
 		"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off",
 	}
-	var log strings.Builder
-	s.process.Stdout, s.process.Stderr = &log, &log
-	if err := s.process.Start(); err != nil {
+	p, err := launch.Start(cmd)
+	if err != nil {
 		return nil, fmt.Errorf("%w; these tests need MinIO, such as conda-forge's minio-server", err)
 	}
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		if err := client.MakeBucket(context.Background(), "backups", minio.MakeBucketOptions{}); err == nil {
-			return s, nil
-		} else if time.Now().After(deadline) {
-			s.Stop()
-			return nil, fmt.Errorf("MinIO did not start: %w\n%s", err, &log)
-		}
+	s := &Server{*client, p}
+	makeBucket := func(ctx context.Context) error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }
+	if err := p.Await(context.Background(), 2*time.Minute, makeBucket); err != nil {
+		s.Stop()
+		return nil, fmt.Errorf("MinIO did not start: %w", p.Explain(err))
 	}
+	return s, nil
 }
 
 // Stop kills the server.
-func (s *Server) Stop() { _, _ = s.process.Process.Kill(), s.process.Wait() }
+func (s *Server) Stop() { _ = s.process.Kill() }
 
 // Environment returns the variables that direct an S3 client to the server. All other AWS_ variables of this process are in it with
 // empty values, so that a test cannot reach a real account.

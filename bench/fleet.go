@@ -4,17 +4,21 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/tls"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
+)
+
+const (
+	startLimit = 2 * time.Minute  // a large store opens slowly
+	stopLimit  = 60 * time.Second // time allowed to exit after SIGTERM
 )
 
 // fleet manages the server processes under test: a single node, or a cluster on this machine.
@@ -22,7 +26,7 @@ type fleet struct {
 	dir string
 	// temporary is set if close removes dir.
 	temporary bool
-	nodes     []*server
+	nodes     []*launch.Server
 	// scheme, tls and adminToken say how to call the nodes. secure changes them.
 	scheme     string
 	tls        *tls.Config
@@ -49,42 +53,20 @@ func newFleet(binary, dir string, n, shards int) (f *fleet, err error) {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	f = &fleet{dir: dir, temporary: temporary, scheme: "http"}
-	if n == 1 {
-		f.nodes = []*server{{binary: binary, dir: filepath.Join(dir, "data"), addr: "127.0.0.1:0", output: &tail{}}}
-	} else if err := f.cluster(binary, n); err != nil {
-		return nil, errors.Join(err, f.close())
+	f.nodes = []*launch.Server{{Binary: binary, Dir: filepath.Join(dir, "data"), Addr: launch.AnyPort}}
+	if n != 1 {
+		cluster, err := launch.NewCluster(binary, dir, n)
+		if err != nil {
+			return nil, errors.Join(err, f.close())
+		}
+		f.nodes = cluster.Nodes
 	}
 	if shards != 0 {
 		for _, s := range f.nodes {
-			s.args = append(s.args, "--shards", strconv.Itoa(shards))
+			s.Args = append(s.Args, "--shards", strconv.Itoa(shards))
 		}
 	}
 	return f, nil
-}
-
-// cluster generates the cluster secret and an address for each node.
-func (f *fleet) cluster(binary string, n int) error {
-	secret := filepath.Join(f.dir, "secret")
-	if err := os.WriteFile(secret, []byte(hex.EncodeToString(randomBytes(32))), 0o600); err != nil {
-		return fmt.Errorf("write cluster secret: %w", err)
-	}
-	var addrs, peers []string
-	for i := range n {
-		addr, err := freeport.Addr()
-		if err != nil {
-			return err
-		}
-		addrs = append(addrs, addr)
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, addr))
-	}
-	for i, addr := range addrs {
-		name := fmt.Sprintf("n%d", i+1)
-		f.nodes = append(f.nodes, &server{
-			binary: binary, dir: filepath.Join(f.dir, name), addr: addr, output: &tail{},
-			args: []string{"--name", name, "--peers", strings.Join(peers, ","), "--cluster-secret-file", secret},
-		})
-	}
-	return nil
 }
 
 func randomBytes(n int) []byte {
@@ -93,42 +75,49 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// start starts all nodes and waits until each is ready.
+// start starts all nodes, with their existing data after kill, and waits until each is ready.
 func (f *fleet) start(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, s := range f.nodes {
 		group.Go(func() error {
-			if err := s.start(ctx); err != nil {
+			if err := s.Start(); err != nil {
 				return err
 			}
-			return s.ready(ctx, f.endpoint(s))
+			a := newPlainAPI(f.endpoint(s), 1)
+			defer a.close()
+			return s.Explain(s.AwaitReady(ctx, startLimit, a.direct, f.scheme))
 		})
 	}
-	return group.Wait()
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("start server: %w", err)
+	}
+	return nil
 }
 
-// kill kills all server processes immediately. restart starts them again with their existing data.
+// kill kills all server processes immediately.
 func (f *fleet) kill() error {
 	var errs []error
 	for _, s := range f.nodes {
-		errs = append(errs, s.kill())
+		if err := s.Kill(); err != nil {
+			errs = append(errs, fmt.Errorf("kill server: %w", err))
+		}
 	}
 	return errors.Join(errs...)
-}
-
-func (f *fleet) restart(ctx context.Context) error {
-	group, ctx := errgroup.WithContext(ctx)
-	for _, s := range f.nodes {
-		group.Go(func() error { return s.start(ctx) })
-	}
-	return group.Wait()
 }
 
 // close shuts the servers down gracefully and removes a temporary directory.
 func (f *fleet) close() error {
 	group := new(errgroup.Group)
 	for _, s := range f.nodes {
-		group.Go(s.stop)
+		if s.Process == nil {
+			continue
+		}
+		group.Go(func() error {
+			if err := s.Stop(stopLimit); err != nil {
+				return fmt.Errorf("stop server: %w", s.Explain(err))
+			}
+			return nil
+		})
 	}
 	if !f.temporary {
 		return group.Wait()
@@ -138,16 +127,16 @@ func (f *fleet) close() error {
 
 func (f *fleet) pids() (pids []int) {
 	for _, s := range f.nodes {
-		pids = append(pids, s.pid())
+		pids = append(pids, s.Cmd.Process.Pid)
 	}
 	return pids
 }
 
 // endpoint returns an administrator's endpoint for some of the fleet's nodes.
-func (f *fleet) endpoint(nodes ...*server) endpoint {
+func (f *fleet) endpoint(nodes ...*launch.Server) endpoint {
 	e := endpoint{tls: f.tls, token: f.adminToken}
 	for _, s := range nodes {
-		e.bases = append(e.bases, f.scheme+"://"+s.addr)
+		e.bases = append(e.bases, f.scheme+"://"+s.Addr)
 	}
 	return e
 }

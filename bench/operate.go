@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // verify records how long `carillon cluster verify` takes. It returns an error if the store is not consistent.
@@ -58,13 +60,13 @@ func (s *session) backUp(ctx context.Context, r *Result, uncounted int) (err err
 // settings are not passed on, since they are for other servers.
 func (f *fleet) command(ctx context.Context, args ...string) ([]byte, error) {
 	node := f.nodes[0]
-	cmd := exec.CommandContext(ctx, node.binary, append(args, "--addr", f.scheme+"://"+node.addr)...)
+	cmd := exec.CommandContext(ctx, node.Binary, append(args, "--addr", f.scheme+"://"+node.Addr)...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "CARILLON_") })
-	stderr := &tail{}
+	stderr := new(launch.Log)
 	cmd.Stderr = stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("carillon %s: %w: %s%s", strings.Join(args, " "), err, bytes.TrimSpace(out), stderr)
+		return nil, fmt.Errorf("carillon %s: %w: %s%s", strings.Join(args, " "), err, bytes.TrimSpace(out), stderr.Tail(8<<10))
 	}
 	return out, nil
 }

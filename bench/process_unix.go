@@ -4,16 +4,9 @@ package bench
 
 import (
 	"io/fs"
-	"os"
 	"syscall"
 	"time"
 )
-
-// terminatesGracefully reports whether a server exits with 0 after terminate.
-const terminatesGracefully = true
-
-// terminate asks a server to shut down.
-func terminate(server *os.Process) error { return server.Signal(syscall.SIGTERM) }
 
 // ownCPUTime returns the user and system time of this process.
 func ownCPUTime() (time.Duration, error) {

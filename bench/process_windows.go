@@ -2,16 +2,9 @@ package bench
 
 import (
 	"io/fs"
-	"os"
 	"syscall"
 	"time"
 )
-
-// terminatesGracefully reports whether a server exits with 0 after terminate.
-const terminatesGracefully = false
-
-// terminate kills a server, because Windows cannot send it SIGTERM.
-func terminate(server *os.Process) error { return server.Kill() }
 
 // ownCPUTime returns the user and system time of this process.
 func ownCPUTime() (time.Duration, error) {

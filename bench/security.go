@@ -27,7 +27,7 @@ func (f *fleet) addFile(flag string, content []byte) error {
 		return fmt.Errorf("write the file for --%s: %w", flag, err)
 	}
 	for _, s := range f.nodes {
-		s.args = append(s.args, "--"+flag, path)
+		s.Args = append(s.Args, "--"+flag, path)
 	}
 	return nil
 }

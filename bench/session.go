@@ -100,7 +100,7 @@ func runOnce(ctx context.Context, c Config, w *workload) (results []Result, err 
 		}
 		if w.serverArgs != nil {
 			for _, node := range s.fleet.nodes {
-				node.args = append(node.args, w.serverArgs(s)...)
+				node.Args = append(node.Args, w.serverArgs(s)...)
 			}
 		}
 		if err := s.startFleet(ctx, &c); err != nil {

@@ -130,7 +130,7 @@ func (s *session) crash(ctx context.Context, r *Result) error {
 		}
 		s.log.Info("killing and restarting the server")
 		restarted = time.Now()
-		return s.fleet.restart(ctx)
+		return s.fleet.start(ctx)
 	})
 	if err != nil {
 		return fmt.Errorf("restart: %w", err)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -26,21 +27,17 @@ func newAccessSession(t *testing.T) *accessSession {
 	if err := os.WriteFile(file, []byte("the-admin-token-of-this-test\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ready, ended := make(chan string, 1), make(chan error, 1)
+	return &accessSession{t: t, addr: startSecuredNode(t, node.Security{AdminTokenFile: file}), admin: " --token-file " + file}
+}
+
+// startSecuredNode starts a node in memory, and returns its address.
+func startSecuredNode(t *testing.T, security node.Security) string {
 	cfg := node.DefaultConfig()
-	cfg.InMemory, cfg.Listen, cfg.Shards, cfg.Logger = true, "127.0.0.1:0", 1, slog.New(slog.DiscardHandler)
-	cfg.Security.AdminTokenFile, cfg.Ready = file, func(r *node.Running) { ready <- r.Address }
-	ctx, stop := context.WithCancel(context.Background())
-	go func() { ended <- node.Run(ctx, cfg) }()
-	select {
-	case err := <-ended:
-		stop()
-		t.Fatal(err)
-		return nil
-	case addr := <-ready:
-		t.Cleanup(func() { stop(); <-ended })
-		return &accessSession{t: t, addr: addr, admin: " --token-file " + file}
-	}
+	cfg.InMemory, cfg.Listen, cfg.Shards, cfg.Security, cfg.Logger = true, "127.0.0.1:0", 1, security, slog.New(slog.DiscardHandler)
+	return testnode.Start(t, func(ctx context.Context, ready func(*node.Running)) error {
+		cfg.Ready = ready
+		return node.Run(ctx, cfg)
+	}).AwaitReady().Address
 }
 
 // run runs a command line and returns its standard output. That, or the standard error of a failure, must match pattern.

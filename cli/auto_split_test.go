@@ -44,15 +44,10 @@ func TestTheDelayForNewNodesIsFromASecondToThirtyDays(t *testing.T) {
 // awaitStatus waits until the output of `cluster status` matches a pattern.
 func (s realServer) awaitStatus(pattern string) {
 	s.t.Helper()
-	for want, deadline := regexp.MustCompile(pattern), time.Now().Add(2*time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	awaitMatch(s.t, 2*time.Minute, pattern, func() string {
 		out, _, _ := s.run("", "cluster", "status")
-		if want.MatchString(out) {
-			return
-		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("the status does not match %q:\n%s", pattern, out)
-		}
-	}
+		return out
+	})
 }
 
 func TestAnAutomaticSplitWaitsVisiblyForConsentToLoosenKeyLimits(t *testing.T) {

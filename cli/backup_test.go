@@ -25,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -86,7 +87,7 @@ func (h backupHook) Do(req *http.Request) (*http.Response, error) {
 // createHooked runs backup create and checks its exit code and output.
 func (s realServer) createHooked(ctx context.Context, flags string, hook backupHook, wantCode int, pattern string) {
 	s.t.Helper()
-	out := &syncedLog{}
+	out := &launch.Log{}
 	p := &invocation{stdout: out, stderr: out, transport: hook}
 	code := p.run(ctx, words("carillon --addr "+s.Addr+" backup create "+flags))
 	if code != wantCode || !regexp.MustCompile(pattern).MatchString(out.String()) {

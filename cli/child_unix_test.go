@@ -7,11 +7,12 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/child"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // A Ctrl-C at the demo's terminal must not end its server while the worker still gives back what it holds.
 func TestTheTerminalsSignalsDoNotReachAChild(t *testing.T) {
-	server, err := child.Start(t.Context(), t.TempDir(), child.AnyLoopbackPort)
+	server, err := child.Start(t.Context(), t.TempDir(), launch.AnyPort)
 	if err != nil {
 		t.Fatal(err)
 	}

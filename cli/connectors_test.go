@@ -13,12 +13,15 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
@@ -28,13 +31,12 @@ const trioToken = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFG"
 type trio struct {
 	tlsNode
 	addresses map[string]string
-	stop      map[string]context.CancelFunc
-	stopped   map[string]chan struct{}
-	log       syncedLog
+	nodes     map[string]*testnode.Node[struct{}]
+	log       launch.Log
 }
 
 func startTrio(t *testing.T, settings string) *trio {
-	c := &trio{tlsNode: tlsNode{t: t}, addresses: map[string]string{}, stop: map[string]context.CancelFunc{}, stopped: map[string]chan struct{}{}}
+	c := &trio{tlsNode: tlsNode{t: t}, addresses: map[string]string{}, nodes: map[string]*testnode.Node[struct{}]{}}
 	c.expect(exit.OK, "certs create --dir . --host 127.0.0.1")
 	saveText(t, "admin.token", trioToken)
 	saveText(t, "cluster-secret", strings.ToLower(trioToken))
@@ -42,24 +44,18 @@ func startTrio(t *testing.T, settings string) *trio {
 		"disk-reserve-bytes: 0\npeers:\n"
 	var all []string
 	for _, name := range []string{"n1", "n2", "n3"} {
-		address, err := freeport.Addr()
-		if err != nil {
-			t.Fatal(err)
-		}
+		address := testserver.Addr(t)
 		c.addresses[name], all, settings = address, append(all, address), settings+"  "+name+": "+address+"\n"
 	}
 	saveText(t, "carillon.yaml", settings)
 	for name, address := range c.addresses {
-		ctx, stop := context.WithCancel(t.Context())
-		stopped, args := make(chan struct{}), words("carillon serve --config carillon.yaml --name "+name+" --data "+name+" --listen "+address)
-		c.stop[name], c.stopped[name] = stop, stopped
-		go func() {
-			defer close(stopped)
+		args := words("carillon serve --config carillon.yaml --name " + name + " --data " + name + " --listen " + address)
+		c.nodes[name] = testnode.Start(t, func(ctx context.Context, _ func(struct{})) error {
 			if code := Run(ctx, args, strings.NewReader(""), &c.log, &c.log); code != exit.OK {
-				t.Errorf("%s: exit %d\n%s", name, code, &c.log)
+				return fmt.Errorf("%s: exit %d\n%s", name, code, &c.log)
 			}
-		}()
-		t.Cleanup(func() { <-stopped })
+			return nil
+		}).StopEarly()
 	}
 	for name := range c.addresses {
 		c.await("address", func() string { return fmt.Sprint(os.ReadDir(name)) })
@@ -70,16 +66,9 @@ func startTrio(t *testing.T, settings string) *trio {
 }
 
 // await waits until read returns a text that matches, and returns the submatches.
-func (c *trio) await(pattern string, read func() string) (match []string) {
+func (c *trio) await(pattern string, read func() string) []string {
 	c.t.Helper()
-	awaitText(c.t, "a match of "+pattern, func() string {
-		text := read()
-		if match = regexp.MustCompile(pattern).FindStringSubmatch(text); match != nil {
-			return "a match of " + pattern
-		}
-		return text
-	})
-	return match
+	return awaitMatch(c.t, time.Minute, pattern, read)
 }
 
 func (c *trio) awaitOutput(line, pattern string) []string {
@@ -108,7 +97,7 @@ func (c *trio) metrics() string {
 func TestConnectorsOutliveFailuresAndTheActiveNode(t *testing.T) {
 	testtier.Slow(t)
 	emptyContexts(t)
-	var received syncedLog
+	var received launch.Log
 	var shopWorks, chatIsDown atomic.Bool
 	held, release := context.WithCancel(t.Context())
 	defer release()
@@ -165,10 +154,10 @@ outboxes: [{name: shop, database-url-file: db.url, tenant: acme}]
 	})
 	c.expect(exit.OK, "jobs create --id slow --queue orders --in 0s")
 	c.await("Job `slow` failed", received.String)
-	c.stop[active]()
+	c.nodes[active].Cancel()
 	c.expect(exit.OK, "jobs get slow")
 	release()
-	<-c.stopped[active]
+	c.nodes[active].Stop()
 
 	// The others continue with all three connectors, and remember both failures of the first job.
 	shopWorks.Store(true)

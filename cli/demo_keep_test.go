@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
@@ -19,7 +20,7 @@ func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	ctx, interrupt := context.WithCancel(t.Context())
-	var out, errs syncedLog
+	var out, errs launch.Log
 	exit := make(chan int, 1)
 	go func() { exit <- Run(ctx, []string{"carillon", "demo", "--keep"}, nil, &out, &errs) }()
 	defer func() {
@@ -34,15 +35,12 @@ func TestDemoKeepStaysUpWithActivityUntilInterrupted(t *testing.T) {
 	}()
 	await := func(pattern string, read func() string) []string {
 		t.Helper()
-		for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-			text := read()
-			if match := regexp.MustCompile(pattern).FindStringSubmatch(text); match != nil {
-				return match
+		return awaitMatch(t, 2*time.Minute, pattern, func() string {
+			if len(exit) > 0 {
+				t.Fatalf("the demo has ended without %q in\n%s", pattern, read())
 			}
-			if len(exit) > 0 || time.Now().After(deadline) {
-				t.Fatalf("%q is missing in\n%s", pattern, text)
-			}
-		}
+			return read()
+		})
 	}
 	address := await(`Web console: +http://(127\.0\.0\.1:\d+)/console/\n`, out.String)[1]
 	for command, pattern := range map[string]string{

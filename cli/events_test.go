@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -42,9 +43,9 @@ func (s realServer) listEvents(flags string) (page *carillonv1.ReadEventsRespons
 }
 
 // follow runs a command in the background. stop interrupts it and checks that it exits successfully.
-func (s realServer) follow(line string) (stdout *syncedLog, stop func()) {
+func (s realServer) follow(line string) (stdout *launch.Log, stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
-	stdout, stderr, code := &syncedLog{}, &syncedLog{}, make(chan int, 1)
+	stdout, stderr, code := &launch.Log{}, &launch.Log{}, make(chan int, 1)
 	go func() { code <- Run(ctx, words("carillon --addr "+s.Addr+" "+line), nil, stdout, stderr) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
@@ -211,7 +212,7 @@ func TestEventsRelayPostsASignedBatchUntilItIsAccepted(t *testing.T) {
 	t.Chdir(t.TempDir())
 	key := []byte("0123456789abcdef0123456789abcdef")
 	saveText(t, "alerts.secret", "whsec_"+base64.StdEncoding.EncodeToString(key)+"\n")
-	var received syncedLog
+	var received launch.Log
 	var status atomic.Int64
 	status.Store(http.StatusBadRequest)
 	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -12,16 +12,14 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/spelling"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 func TestAnErrorSaysWhatToDoNext(t *testing.T) {
-	address, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	address := testserver.Addr(t)
 	dir := t.TempDir()
-	server, err := child.Start(t.Context(), dir, child.AnyLoopbackPort)
+	server, err := child.Start(t.Context(), dir, launch.AnyPort)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +36,7 @@ func TestAnErrorSaysWhatToDoNext(t *testing.T) {
 		{[]string{"jobs", "list", "--addr", address, "--timeout", "100ms"}, exit.Unavailable, "Start one with 'carillon serve'"},
 		{[]string{"bench", "accept", "--n", "10", "--target", address}, exit.Unavailable, "Start one with 'carillon serve'"},
 		{[]string{"serve", "--data", dir, "--listen", "127.0.0.1:0"}, exit.Failed, "choose another directory with --data"},
-		{[]string{"serve", "--data", t.TempDir(), "--listen", server.Address}, exit.Failed, "choose another port with --listen"},
+		{[]string{"serve", "--data", t.TempDir(), "--listen", server.Addr}, exit.Failed, "choose another port with --listen"},
 	} {
 		var out, errs bytes.Buffer
 		code := Run(t.Context(), append([]string{"carillon"}, test.args...), nil, &out, &errs)

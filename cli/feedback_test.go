@@ -8,7 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 func TestAQueueBetweenTwoJobsIsIdle(t *testing.T) {
@@ -106,10 +106,7 @@ func TestErrorsQuoteWholeCharacters(t *testing.T) {
 
 func TestMovingOnToTheNextAddressIsNotReported(t *testing.T) {
 	s := startReal(t)
-	down, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	down := testserver.Addr(t)
 	var out, errs strings.Builder
 	code := Run(t.Context(), words("carillon jobs create --addr "+down+","+s.Addr), strings.NewReader(""), &out, &errs)
 	if code != exit.OK || errs.Len() > 0 {

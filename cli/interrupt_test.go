@@ -9,17 +9,18 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // interruptingLog interrupts a command when it first writes, which is between two of its requests.
 type interruptingLog struct {
-	syncedLog
+	launch.Log
 	interrupt func()
 }
 
 func (l *interruptingLog) Write(p []byte) (int, error) {
 	l.interrupt()
-	return l.syncedLog.Write(p)
+	return l.Log.Write(p)
 }
 
 func TestAnInterruptedCommandFailsAndSaysHowFarItGot(t *testing.T) {
@@ -33,7 +34,7 @@ func TestAnInterruptedCommandFailsAndSaysHowFarItGot(t *testing.T) {
 		{"version", ""}, // it never checks its context
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
-		errs := &syncedLog{}
+		errs := &launch.Log{}
 		code := Run(ctx, words("carillon "+c.line), nil, &interruptingLog{interrupt: interrupt}, errs)
 		if code != exit.Interrupted || !strings.HasSuffix(errs.String(), "carillon: interrupted"+c.want+"\n") {
 			t.Errorf("%s: exit %d:\n%s", c.line, code, errs)
@@ -52,7 +53,7 @@ func TestACommandThatIsInterruptedDuringARequestSaysHowFarItGot(t *testing.T) {
 		{"queues drain mail --wait", "GetQueue", "the drain continues on the server"},
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
-		out := &syncedLog{}
+		out := &launch.Log{}
 		p := &invocation{stdout: out, stderr: out, transport: backupHook(func(call string) *http.Response {
 			if call == c.call {
 				interrupt()

@@ -18,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 type jobKind struct{ name, flags string }
@@ -115,7 +116,7 @@ func (c *kindCell) pipe(stdin, line string) string {
 
 // work serves both queues until after the job's time, and returns what the worker got, sorted.
 func (c *kindCell) work(outcome error) []string {
-	var got syncedLog
+	var got launch.Log
 	config := client.WorkerConfig{Queues: []string{c.vars["A"], c.vars["B"]}, Logger: slog.New(slog.DiscardHandler)}
 	defer c.Work(config, func(_ context.Context, e *client.Execution) ([]byte, error) {
 		fmt.Fprintf(&got, "%.1s:%s\n", e.Queue, e.Payload)

@@ -13,12 +13,13 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 func TestNotifyReachesACommandWhileSlackIsDown(t *testing.T) {
 	s := startReal(t)
 	t.Chdir(t.TempDir())
-	var posted syncedLog
+	var posted launch.Log
 	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := os.Stat("up"); err != nil {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -71,7 +72,7 @@ func TestNotifyChecksItsFlagsAndDestinations(t *testing.T) {
 
 func TestEventsRelayGroupsTheSkippedRunsOfAJob(t *testing.T) {
 	s := startReal(t)
-	var posted syncedLog
+	var posted launch.Log
 	hook := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(&posted, r.Body) }))
 	t.Cleanup(hook.Close)
 	s.must(words("jobs create --id slow --every 1m --overlap skip")...)

@@ -10,8 +10,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -76,7 +77,7 @@ func startOutboxRelay(t *testing.T, options string) (stop func()) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		var log syncedLog
+		var log launch.Log
 		if code := Run(ctx, words("carillon outbox run "+options), strings.NewReader(""), io.Discard, &log); code != exit.OK {
 			t.Errorf("outbox run: exit %d\n%s", code, &log)
 		}
@@ -91,10 +92,7 @@ func startOutboxRelay(t *testing.T, options string) (stop func()) {
 
 func TestOutboxErrorsNeverShowThePassword(t *testing.T) {
 	emptyContexts(t)
-	closed, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	closed := testserver.Addr(t)
 	urls := map[string]string{"host=localhost password=s3cret": "must begin with", "sqlite:missing.db": "missing.db"}
 	for _, scheme := range []string{"postgres://", "mysql://"} {
 		urls[scheme+"app:s3cret@"+closed+"/shop"] = "connect to the database"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"regexp"
 	"strings"
@@ -15,7 +14,9 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cell"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node"
 )
 
@@ -41,24 +42,7 @@ func startTLSNode(t *testing.T, security node.Security) tlsNode {
 	saveText(t, "node.key", string(pair.Key))
 	saveText(t, "admin.token", "0123456789abcdefghijklmnopqrstuvwxyzABCDEFG\n")
 	security.TLSCertFile, security.TLSKeyFile, security.TLSClientCAFile, security.AdminTokenFile = "node.pem", "node.key", "ca.pem", "admin.token"
-	ready, ended := make(chan *node.Running, 1), make(chan struct{})
-	config := node.DefaultConfig()
-	config.InMemory, config.Listen, config.Shards, config.Security = true, "127.0.0.1:0", 1, security
-	config.Logger, config.Ready = slog.New(slog.DiscardHandler), func(r *node.Running) { ready <- r }
-	go func() {
-		defer close(ended)
-		if err := node.Run(t.Context(), config); err != nil {
-			t.Error(err)
-		}
-	}()
-	t.Cleanup(func() { <-ended })
-	s := tlsNode{t: t, authority: authority}
-	select {
-	case running := <-ready:
-		s.address = running.Address
-	case <-ended:
-		t.FailNow()
-	}
+	s := tlsNode{t: t, authority: authority, address: startSecuredNode(t, security)}
 	s.expect(exit.OK, "contexts set admin --tls-ca ca.pem --token-file admin.token --tenant acme --addr "+s.address)
 	s.expect(exit.OK, "contexts use admin")
 	return s
@@ -80,31 +64,24 @@ func (s tlsNode) expect(code int, line string, parts ...string) string {
 	return out.String()
 }
 
-// syncedLog collects the output of a command that runs in the background.
-type syncedLog struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *syncedLog) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *syncedLog) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
-
 func awaitText(t *testing.T, want string, read func() string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !strings.Contains(read(), want); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("want %q in\n%s", want, read())
-		}
+	awaitMatch(t, time.Minute, regexp.QuoteMeta(want), read)
+}
+
+// awaitMatch waits until read returns a text that matches, and returns the submatches.
+func awaitMatch(t *testing.T, timeout time.Duration, pattern string, read func() string) (match []string) {
+	t.Helper()
+	var text string
+	want := regexp.MustCompile(pattern)
+	if !testwait.Within(timeout).Poll(func() bool {
+		text = read()
+		match = want.FindStringSubmatch(text)
+		return match != nil
+	}) {
+		t.Fatalf("want a match of %q in\n%s", pattern, text)
 	}
+	return match
 }
 
 func TestCommandsExplainWhyASecuredNodeRefusesThem(t *testing.T) {
@@ -195,7 +172,7 @@ func TestWorkRecoversWhenItsTokenIsReplacedAndNeverPassesItOn(t *testing.T) {
 	saveText(t, "w.token", "stale-MARKER")
 	t.Setenv("CARILLON_TOKEN", "inherited-MARKER")
 	ctx, stop := context.WithCancel(t.Context())
-	var logged syncedLog
+	var logged launch.Log
 	var working sync.WaitGroup
 	defer working.Wait()
 	defer stop()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -24,6 +25,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -92,15 +94,13 @@ func (s realServer) Work(config client.WorkerConfig, handler client.Handler) (st
 func (s realServer) awaitWaitingClaim(want bool) {
 	s.t.Helper()
 	isWaiting := func(w *carillonv1.ConnectedWorker) bool { return w.WaitingClaims > 0 }
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
+	testwait.Within(time.Minute).Every(time.Millisecond).NoError(s.t, func() error {
 		res, err := s.Client().ListWorkers(s.t.Context(), &carillonv1.ListWorkersRequest{})
-		if err == nil && slices.ContainsFunc(res.Workers, isWaiting) == want {
-			return
+		if err == nil && slices.ContainsFunc(res.Workers, isWaiting) != want {
+			err = fmt.Errorf("want a waiting claim: %t; the workers are %v", want, res)
 		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("want a waiting claim: %t; the workers are %v, %v", want, res, err)
-		}
-	}
+		return err
+	})
 }
 
 // storeUnruly puts unruly text in every field that accepts it, and returns the id of a dead letter.

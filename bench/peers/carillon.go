@@ -2,16 +2,14 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -24,17 +22,22 @@ type carillonCluster struct {
 }
 
 func (c carillonCluster) start(ctx context.Context, group *servers) (dialer, error) {
-	addresses, err := loopbackAddresses(c.nodes)
+	cluster, err := launch.NewCluster(c.binary, group.dir, c.nodes)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(group.dir, "secret"), []byte(rand.Text()+rand.Text()), 0o600); err != nil {
-		return nil, err
-	}
-	for i := range addresses {
-		if err := group.start(c.binary, c.arguments(i, addresses)...); err != nil {
+	var addresses []string
+	for _, node := range cluster.Nodes {
+		if c.nodes == 1 {
+			node.Args = nil // a single node runs without peers
+		}
+		if c.shards != "" {
+			node.Args = append(node.Args, "--shards", c.shards)
+		}
+		if err := group.start(c.binary, node.Command().Args[1:]...); err != nil {
 			return nil, err
 		}
+		addresses = append(addresses, node.Addr)
 	}
 	target := strings.Join(addresses, ",")
 	dial := func(_ context.Context, p profile) (connection, error) {
@@ -42,22 +45,6 @@ func (c carillonCluster) start(ctx context.Context, group *servers) (dialer, err
 		return carillonConnection{api, p}, err
 	}
 	return dial, awaitReady(ctx, func(ctx context.Context) error { return c.checkReplicas(ctx, target) })
-}
-
-func (c carillonCluster) arguments(node int, addresses []string) []string {
-	name := fmt.Sprint("n", node)
-	args := []string{"serve", "--name", name, "--data", name, "--listen", addresses[node]}
-	if c.shards != "" {
-		args = append(args, "--shards", c.shards)
-	}
-	if c.nodes == 1 {
-		return args
-	}
-	var peers []string
-	for i, address := range addresses {
-		peers = append(peers, fmt.Sprintf("n%d=%s", i, address))
-	}
-	return append(args, "--cluster-secret-file", "secret", "--peers", strings.Join(peers, ","))
 }
 
 // checkReplicas fails until all nodes have joined and every shard has all its voters. An earlier measurement would omit replication.

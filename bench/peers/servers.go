@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 const startTimeout = 3 * time.Minute
@@ -55,21 +56,14 @@ func (s *servers) command(program string, args ...string) *exec.Cmd {
 }
 
 func (s *servers) start(program string, args ...string) error {
-	log, err := os.CreateTemp(s.dir, "log-")
+	p, err := launch.Start(s.command(program, args...))
 	if err != nil {
 		return err
 	}
-	defer log.Close()
-	cmd := s.command(program, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	s.processes = append(s.processes, cmd.Process)
+	s.processes = append(s.processes, p.Cmd.Process)
 	s.running.Go(func() {
-		_ = cmd.Wait()
-		output, _ := os.ReadFile(log.Name())
-		s.onExit(fmt.Errorf("%s ended (%v); its last output:\n%s", program, cmd.ProcessState, output[max(0, len(output)-2000):]))
+		<-p.Exited
+		s.onExit(p.Explain(fmt.Errorf("%s ended (%v)", program, p.Cmd.ProcessState)))
 	})
 	return nil
 }
@@ -94,13 +88,9 @@ func loopbackAddresses(n int) (addresses []string, err error) {
 
 // awaitReady calls probe until it succeeds.
 func awaitReady(ctx context.Context, probe func(context.Context) error) error {
-	for deadline := time.Now().Add(startTimeout); ctx.Err() == nil; sleep(ctx, 200*time.Millisecond) {
+	return launch.Poll(ctx, startTimeout, 200*time.Millisecond, func(ctx context.Context) error {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
-		err := probe(attempt)
-		cancel()
-		if err == nil || time.Now().After(deadline) {
-			return err
-		}
-	}
-	return context.Cause(ctx)
+		defer cancel()
+		return probe(attempt)
+	})
 }

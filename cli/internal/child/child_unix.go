@@ -2,13 +2,7 @@
 
 package child
 
-import (
-	"os"
-	"syscall"
-)
+import "syscall"
 
 // OwnGroup puts a child in its own process group, so that Ctrl-C does not stop it before the parent has finished using it.
 func OwnGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
-
-// Terminate asks a child to shut down gracefully.
-func Terminate(child *os.Process) error { return child.Signal(syscall.SIGTERM) }

@@ -22,6 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 const (
@@ -118,7 +119,7 @@ func (l *local) run(ctx context.Context, nodes, port int, level string) error {
 // node runs one node until ctx is cancelled or the process exits. The other nodes keep running if it exits.
 func (l *local) node(ctx context.Context, name, binary string, args []string) error {
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Cancel = func() error { return child.Terminate(cmd.Process) }
+	cmd.Cancel = func() error { return launch.Terminate(cmd.Process) }
 	cmd.WaitDelay = localStop
 	cmd.SysProcAttr = child.OwnGroup()
 	read, write := io.Pipe()

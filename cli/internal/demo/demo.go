@@ -22,6 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -40,7 +41,7 @@ func Command(program string) *cmd.Command {
 			carillon demo --keep --listen 127.0.0.1:7070`,
 		Flags: []flags.Flag{
 			flags.Bool("keep", "Keep the server running with example activity until Ctrl-C"),
-			flags.String("listen", "Loopback `ADDRESS` to listen on, as host:port; port 0 picks a free port").Default(child.AnyLoopbackPort),
+			flags.String("listen", "Loopback `ADDRESS` to listen on, as host:port; port 0 picks a free port").Default(launch.AnyPort),
 		},
 		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error {
 			if !isLoopbackAddress(c.String("listen")) {
@@ -73,9 +74,9 @@ func runDemo(ctx context.Context, c *cli.Context, program string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, server.Stop()) }()
-	fmt.Fprintf(c.App.Writer, "The server is listening at %s (started in %s).\n", server.Address, cell.Rounded(time.Since(began)))
+	fmt.Fprintf(c.App.Writer, "The server is listening at %s (started in %s).\n", server.Addr, cell.Rounded(time.Since(began)))
 	fmt.Fprintf(c.App.Writer, "Its web console is at %s\n\n", server.ConsoleURL())
-	api, err := client.New(server.Address)
+	api, err := client.New(server.Addr)
 	if err != nil {
 		return err
 	}

@@ -39,10 +39,10 @@ func keepDemo(ctx context.Context, c *cli.Context, program string, server *child
 	parts.Go(func() { submitExamples(running, api, c.App.ErrWriter) })
 	fmt.Fprintf(c.App.Writer, "\nThe server keeps running with example tenants, queues, jobs and workers.\n"+
 		"  Web console:   %s\n  Command line:  %s jobs list --addr %s\nPress Ctrl-C to stop it and delete its data.\n",
-		server.ConsoleURL(), output.ShellWords(program), server.Address)
+		server.ConsoleURL(), output.ShellWords(program), server.Addr)
 	select {
 	case <-server.Exited:
-		return errors.Join(fmt.Errorf("the server exited\n%s", server.LogTail()), server.Ended)
+		return errors.Join(fmt.Errorf("the server exited\n%s", server.LogTail()), server.Wait())
 	case <-running.Done():
 	}
 	if ctx.Err() != nil {

@@ -5,16 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // The listener of work and relay has the same limits as a node's.
 func TestTheMetricsListenerIsBounded(t *testing.T) {
-	address, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = WithMetrics(address, nil, func() error {
+	address := testserver.Addr(t)
+	err := WithMetrics(address, nil, func() error {
 		for size, want := range map[int]int{1: http.StatusOK, 64 << 10: http.StatusRequestHeaderFieldsTooLarge} {
 			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+"/metrics", nil)
 			if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -79,11 +80,7 @@ func (s *eventServer) reset(start *carillonv1.EventStart) {
 
 func (s *eventServer) await(what string, done func() bool) {
 	s.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.t.Fatalf("timed out waiting until %s", what)
-		}
-	}
+	testwait.Within(time.Minute).Until(s.t, what, done)
 }
 
 // runningConsumer is the consumer "c", which records the job of every event that is delivered to it.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // serve makes a server reachable over HTTP/2 without TLS, as a node is, and counts its connections.
@@ -109,10 +109,7 @@ func TestCallsThatFitInNoConnectionOpenAnother(t *testing.T) {
 func TestAnotherNodeIsTriedWhenOneIsAway(t *testing.T) {
 	s := fake.NewServer()
 	address, _ := serve(t, s)
-	away, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
+	away := testserver.Addr(t)
 	c := dial(t, away+", http://"+address, client.WithoutMerging())
 	var attempts atomic.Int32
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GetConn: func(host string) {

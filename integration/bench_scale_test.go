@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/bench"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // The smallest scale run has a single size, and goes through every measurement against a real server.
@@ -23,7 +24,7 @@ func TestBenchScaleResumesRestartsVerifiesAndBacksUpItsStore(t *testing.T) {
 	// The first chunk is stored but not recorded as finished. If repeating it added jobs, the backup would have too many.
 	interruptScaleInAChunk(t, dir)
 	cmd := exec.Command(binary(t), "bench", "scale", "--n", "9", "--shards", "2", "--rate", "5", "--for", "1s", "--dir", dir, "-o", "json")
-	log := &logTail{}
+	log := &launch.Log{}
 	cmd.Stderr = log
 	out, err := cmd.Output()
 	if err != nil {

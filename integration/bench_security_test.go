@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/bench"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // The benchmark's producer and worker tokens suffice for a whole run against real servers.
@@ -16,7 +17,7 @@ func TestBenchRunsWithTLSTokensAndEncryption(t *testing.T) {
 			parallel(t)
 			cmd := exec.Command(binary(t), "bench", "due", "--secure", "--encrypt", "--nodes", nodes, "--shards", "2",
 				"--n", "200", "--for", "1s", "-o", "json")
-			log := &logTail{}
+			log := &launch.Log{}
 			cmd.Stderr = log
 			out, err := cmd.Output()
 			if err != nil {

@@ -13,13 +13,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 const (
-	// hangTimeout bounds every wait for a condition. It only guards against a hang, and is far longer than a busy machine needs.
+	// hangTimeout bounds the waits for processes and channels. It only guards against a hang, and is far longer than a busy machine needs.
 	hangTimeout = 2 * time.Minute
 	// callTimeout bounds one call, including a long poll of longestPoll.
 	callTimeout = 90 * time.Second
@@ -118,25 +119,8 @@ func detail[T proto.Message](t *testing.T, err error) T {
 	return none
 }
 
-// await polls until done returns true.
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	if !poll(done) {
-		t.Fatalf("timed out waiting until %s", what)
-	}
-}
-
-// poll reports whether done returned true before the timeout. It backs off, so that long waits use little CPU.
-func poll(done func() bool) bool {
-	for began := time.Now(); !done(); {
-		waited := time.Since(began)
-		if waited > testtier.Size(hangTimeout, 3*hangTimeout) {
-			return false
-		}
-		time.Sleep(min(10*time.Millisecond+waited/4, 250*time.Millisecond))
-	}
-	return true
-}
+// Short names for the helpers that most tests of this package use.
+var await, poll, freeAddr = testwait.Until, testwait.Poll, testserver.Addr
 
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 

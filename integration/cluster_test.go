@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -30,21 +30,13 @@ type fleet struct {
 // newFleet prepares n nodes that name each other as peers; nothing is started.
 func newFleet(t *testing.T, n int, args ...string) *fleet {
 	t.Helper()
-	dir := t.TempDir()
-	f := &fleet{t: t, secret: filepath.Join(dir, "secret")}
-	if err := os.WriteFile(f.secret, []byte("a secret of the tests of this package"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var peers []string
-	for i := range n {
-		s := &server{t: t, dir: filepath.Join(dir, fmt.Sprintf("n%d", i+1)), addr: freeAddr(t), http: newHTTPClient()}
+	c, err := launch.NewCluster("", t.TempDir(), n, args...) // each server chooses its binary when it starts
+	requireOK(t, err)
+	f := &fleet{t: t, secret: c.SecretFile, peers: c.Peers}
+	for _, node := range c.Nodes {
+		s := &server{t: t, dir: node.Dir, addr: node.Addr, args: node.Args, http: newHTTPClient()}
 		f.nodes = append(f.nodes, s)
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, s.addr))
 		t.Cleanup(s.kill)
-	}
-	f.peers = strings.Join(peers, ",")
-	for i, s := range f.nodes {
-		s.args = append([]string{"--name", fmt.Sprintf("n%d", i+1), "--peers", f.peers, "--cluster-secret-file", f.secret}, args...)
 	}
 	return f
 }
@@ -310,12 +302,7 @@ func TestASecondProcessOfOneNameIsRefused(t *testing.T) {
 	t.Cleanup(imposter.kill)
 	imposter.args = []string{"--name", "n3", "--cluster-secret-file", f.secret, "--join", f.nodes[0].addr, "--join", f.nodes[1].addr}
 	imposter.launch()
-	select {
-	case <-imposter.done:
-	case <-time.After(hangTimeout):
-		t.Fatalf("it has not ended\n%s", imposter.log)
-	}
-	if code := imposter.cmd.ProcessState.ExitCode(); code == 0 || !strings.Contains(imposter.log.String(), "two nodes cannot share a name") {
+	if code := imposter.exitCode(); code == 0 || !strings.Contains(imposter.log.String(), "two nodes cannot share a name") {
 		t.Errorf("exit code %d\n%s", code, imposter.log)
 	}
 	f.nodes[0].awaitStatus("as before", whole)

@@ -120,13 +120,11 @@ func TestConsoleOnASecuredCluster(t *testing.T) {
 	// Without a quorum, the overview still says what is wrong and what to do.
 	f.nodes[1].kill()
 	f.nodes[2].kill()
-	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(time.Second) {
-		_, body := v.send(first, "/console/", nil)
-		if strings.Contains(body, "Some shards have no leader") && strings.Contains(body, "start the nodes that are down") {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the overview does not report the outage:\n%s", body)
-		}
+	var body string
+	if !poll(func() bool {
+		_, body = v.send(first, "/console/", nil)
+		return strings.Contains(body, "Some shards have no leader") && strings.Contains(body, "start the nodes that are down")
+	}) {
+		t.Fatalf("the overview does not report the outage:\n%s", body)
 	}
 }

@@ -26,7 +26,7 @@ func (w *counterWatch) scrape(nodes []*server) {
 		if status != http.StatusOK {
 			continue
 		}
-		pid := s.cmd.Process.Pid
+		pid := s.Cmd.Process.Pid
 		if w.last[pid] == nil {
 			w.last[pid] = map[string]float64{}
 		}

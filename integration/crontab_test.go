@@ -154,7 +154,7 @@ func (s *cronSite) awaitExecutions(state carillonv1.ExecutionState, want int) {
 func (w *programWorker) stopsCleanly() {
 	w.t.Helper()
 	if w.signal(syscall.SIGTERM); w.ends() != 0 {
-		w.t.Errorf("after SIGTERM it ends with %s", w.cmd.ProcessState)
+		w.t.Errorf("after SIGTERM it ends with %s", w.Cmd.ProcessState)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 func (f *securedFleet) adminCLI(args ...string) string {
 	f.t.Helper()
 	s := f.nodes[0]
-	certificate := s.cmd.Args[slices.Index(s.cmd.Args, "--tls-cert")+1]
+	certificate := s.Cmd.Args[slices.Index(s.Cmd.Args, "--tls-cert")+1]
 	return s.cli(append(args, "--addr", "https://"+s.addr, "--tls-ca", certificate, "--token", f.tokens["root"], "--timeout", hangTimeout.String())...)
 }
 

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -191,16 +193,13 @@ func TestAClusterExportsEveryMetricOfTheRulesAndTheDashboard(t *testing.T) {
 	}
 	// Some series appear only with the next periodic check. Those of server errors appear when the quorum is lost, below.
 	serverErrors := func(problem string) bool { return strings.HasPrefix(problem, "CarillonCallsFailing: no series") }
-	for deadline := time.Now().Add(hangTimeout); ; series = scrapeAll(scraped...) {
-		missing := slices.DeleteFunc(missingSeries(series, rules, queries), serverErrors)
-		if len(missing) == 0 {
-			break
+	testwait.NoError(t, func() error {
+		if missing := slices.DeleteFunc(missingSeries(series, rules, queries), serverErrors); len(missing) > 0 {
+			series = scrapeAll(scraped...)
+			return errors.New(strings.Join(missing, "\n"))
 		}
-		if time.Now().After(deadline) {
-			t.Fatal(strings.Join(missing, "\n"))
-		}
-		time.Sleep(200 * time.Millisecond)
-	}
+		return nil
+	})
 
 	s.awaitSamples("carillon_shards_without_leader 0", "carillon_control_quorum 1", `carillon_alarm_raised{alarm="node-silent"} 0`)
 	// The survivor is a follower, which must notice by itself that the leader is gone.

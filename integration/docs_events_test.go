@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -33,7 +34,7 @@ func TestEventsRelayNotifiesOfDeadLettersAndMissedRuns(t *testing.T) {
 	parallel(t)
 	start := time.Date(2027, 3, 1, 0, 0, 0, 0, time.UTC)
 	r := newReader(t, startVirtual(t, start))
-	var received logTail
+	var received launch.Log
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		secret, _ := os.ReadFile(filepath.Join(r.dir, "alerts.secret"))
 		key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(strings.TrimSpace(string(secret)), "whsec_"))

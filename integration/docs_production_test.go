@@ -32,7 +32,7 @@ func TestClusterInitSetsUpAndRecoversEveryProtection(t *testing.T) {
 	r.awaitInitialProtections("machines")
 
 	for _, node := range nodes {
-		requireOK(t, node.cmd.Process.Kill())
+		requireOK(t, node.Cmd.Process.Kill())
 		node.ends()
 	}
 	r.types("rm -r machines prod/admin")

@@ -132,12 +132,12 @@ func (r *reader) leaves(dir, block string) *programWorker {
 // ctrlC interrupts the process group and checks that it exits successfully.
 func (w *programWorker) ctrlC() {
 	w.t.Helper()
-	if err := syscall.Kill(-w.cmd.Process.Pid, syscall.SIGINT); err != nil {
+	if err := syscall.Kill(-w.Cmd.Process.Pid, syscall.SIGINT); err != nil {
 		w.t.Error(err)
 	}
 	code := w.ends()
 	failed := code != 0
-	if strings.Contains(w.cmd.String(), "go run") { // It always exits with 1, and prints the program's status if that failed.
+	if strings.Contains(w.Cmd.String(), "go run") { // It always exits with 1, and prints the program's status if that failed.
 		failed = strings.Contains(w.log.String(), "exit status")
 	}
 	if failed {

@@ -124,7 +124,7 @@ func TestDrillAllDisksAreLost(t *testing.T) {
 		}
 	})
 	for _, s := range f.nodes {
-		requireOK(t, s.cmd.Process.Kill())
+		requireOK(t, s.Cmd.Process.Kill())
 	}
 	destroyed := time.Now()
 	for _, s := range f.nodes {

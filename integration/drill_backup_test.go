@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -68,20 +69,16 @@ func TestDrillRestoreAfterLosingEveryNode(t *testing.T) {
 	acknowledged := accepted.Load()
 	backup := exec.CommandContext(t.Context(), binary(t), "backup", "create", "--to", from, "--rate", "1MiB",
 		"--addr", strings.Join([]string{leader.addr, survivors[0].addr, survivors[1].addr}, ","))
-	output := &logTail{}
-	backup.Stdout, backup.Stderr = output, output
-	if err := backup.Start(); err != nil {
-		t.Fatal(err)
-	}
+	p := testserver.Start(t, backup)
 	await(t, "the backup's first shard file", func() bool {
 		files, _ := filepath.Glob(filepath.Join(from, "shard*"))
 		return len(files) > 0
 	})
 	leader.kill()
-	if err := backup.Wait(); err != nil {
-		t.Fatalf("backup create: %v\n%s", err, output)
+	if err := p.Wait(); err != nil {
+		t.Fatalf("backup create: %v\n%s", err, p.Log)
 	}
-	t.Logf("backup create:\n%s", output)
+	t.Logf("backup create:\n%s", p.Log)
 	stopLoad()
 	for _, s := range old.nodes {
 		s.kill()

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -49,7 +50,7 @@ func (p *installation) rollOutChange() {
 }
 
 func (p *installation) addNotification() {
-	chat := &logTail{}
+	chat := &launch.Log{}
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(chat, r.Body) // The notifier repeats a message that was cut short.
 	}))

@@ -151,9 +151,9 @@ func TestDisksStallWhileAFollowerIsLate(t *testing.T) {
 		var faults sync.WaitGroup
 		pauseFollower := func() {
 			pauseCtx(t.Context(), 1400*time.Millisecond)
-			err := late.cmd.Process.Signal(syscall.SIGSTOP)
+			err := late.Cmd.Process.Signal(syscall.SIGSTOP)
 			pauseCtx(t.Context(), 900*time.Millisecond)
-			if err := errors.Join(err, late.cmd.Process.Signal(syscall.SIGCONT)); err != nil {
+			if err := errors.Join(err, late.Cmd.Process.Signal(syscall.SIGCONT)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -233,13 +233,13 @@ func startDiskDrill(t *testing.T) *diskDrill {
 // cutPower stops the nodes at once, and leaves on their disks only what had been written out.
 func (d *diskDrill) cutPower(nodes ...*server) {
 	for _, s := range nodes {
-		requireOK(d.t, s.cmd.Process.Kill())
+		requireOK(d.t, s.Cmd.Process.Kill())
 	}
 	for _, s := range nodes {
 		d.disks[s].cutPower()
 	}
 	for _, s := range nodes {
-		<-s.done
+		<-s.Exited
 		d.disks[s].remount()
 	}
 }
@@ -271,7 +271,7 @@ func (d *diskDrill) expectExitForSpace(s *server) {
 func (d *diskDrill) ended() []*server {
 	return slices.DeleteFunc(slices.Clone(d.nodes), func(s *server) bool {
 		select {
-		case <-s.done:
+		case <-s.Exited:
 			return false
 		default:
 			return true

@@ -29,7 +29,7 @@ func TestDrillRollingRestart(t *testing.T) {
 	handovers := 0
 	for i := range drillRounds(t, len(d.nodes)) {
 		s := d.nodes[i%len(d.nodes)]
-		s.log.reset()
+		s.log.Reset()
 		s.stopCleanly()
 		if transfer.MatchString(s.log.String()) {
 			handovers++
@@ -167,9 +167,9 @@ func (s *server) starve(run, period time.Duration) (stop func()) {
 	var starving errgroup.Group
 	starving.Go(func() (err error) {
 		for ctx.Err() == nil && err == nil {
-			err = s.cmd.Process.Signal(syscall.SIGSTOP)
+			err = s.Cmd.Process.Signal(syscall.SIGSTOP)
 			pauseCtx(ctx, period-run)
-			err = errors.Join(err, s.cmd.Process.Signal(syscall.SIGCONT))
+			err = errors.Join(err, s.Cmd.Process.Signal(syscall.SIGCONT))
 			pauseCtx(ctx, run)
 		}
 		return err
@@ -207,7 +207,7 @@ func (f *fleet) replaceLeader(slow *server, fault string, start func()) {
 	shards, others := len(slow.status().GetShards()), f.others(slow)
 	established := regexp.MustCompile(`msg="shard established" .*shard=(\d+)`)
 	for _, s := range others {
-		s.log.reset()
+		s.log.Reset()
 	}
 	began := time.Now()
 	start()
@@ -243,7 +243,7 @@ func (d *drill) staleToken(leader *server, lease *carillonv1.Lease) error {
 
 func (s *server) signal(sig syscall.Signal) {
 	s.t.Helper()
-	if err := s.cmd.Process.Signal(sig); err != nil {
+	if err := s.Cmd.Process.Signal(sig); err != nil {
 		s.t.Fatal(err)
 	}
 	if sig != syscall.SIGSTOP {
@@ -251,7 +251,7 @@ func (s *server) signal(sig syscall.Signal) {
 	}
 	// Its threads stop one after the other, a moment later: what is asked of it until then may still be done.
 	await(s.t, "every thread of the process stands still", func() bool {
-		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", s.cmd.Process.Pid))
+		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", s.Cmd.Process.Pid))
 		return err == nil && len(threads) > 0 && !slices.ContainsFunc(threads, func(file string) bool {
 			stat, err := os.ReadFile(file)
 			return err == nil && !strings.Contains(string(stat), ") T ")

@@ -34,7 +34,7 @@ func TestDrillDiskIsFull(t *testing.T) {
 	victim.fillDisk()
 	await(t, "the node with the full disk stops", func() bool {
 		select {
-		case <-victim.done:
+		case <-victim.Exited:
 			return true
 		default:
 			// Large jobs use up the space that its log has preallocated.
@@ -45,7 +45,7 @@ func TestDrillDiskIsFull(t *testing.T) {
 		}
 	})
 	t.Logf("it stopped %v after its disk was full", time.Since(full).Round(time.Millisecond))
-	if code := victim.cmd.ProcessState.ExitCode(); code != 70 || !strings.Contains(victim.log.String(), "no space left on device") {
+	if code := victim.Cmd.ProcessState.ExitCode(); code != 70 || !strings.Contains(victim.log.String(), "no space left on device") {
 		t.Errorf("exit code %d\n%s", code, victim.seen())
 	}
 	d.awaitLeaders(f.nodes[0], victim)
@@ -60,18 +60,18 @@ func TestDrillDiskIsFull(t *testing.T) {
 
 // onSmallDisk has the process mount a disk of its own on its directory before it starts, which nobody else sees and which
 // goes when it ends.
-func (s *server) onSmallDisk() {
+func (s *server) onSmallDisk(cmd *exec.Cmd) {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		s.t.Fatal(err)
 	}
 	mount := fmt.Sprintf(`mount -t tmpfs -o size=%d,mode=700 tmpfs "$0"`, s.smallDisk)
-	s.runFirst(mount)
-	s.cmd.SysProcAttr.Cloneflags = syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS
-	s.cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
-	s.cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
+	s.runFirst(cmd, mount)
+	cmd.SysProcAttr.Cloneflags = syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS
+	cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getuid(), Size: 1}}
+	cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getgid(), Size: 1}}
 
 	probe := exec.Command("sh", "-c", mount, s.dir)
-	probe.SysProcAttr = s.cmd.SysProcAttr
+	probe.SysProcAttr = cmd.SysProcAttr
 	if out, err := probe.CombinedOutput(); err != nil {
 		s.t.Skipf("this test needs to mount a tmpfs in a user namespace, which this system does not allow: %v\n%s", err, out)
 	}

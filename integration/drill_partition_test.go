@@ -9,13 +9,13 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -140,12 +140,6 @@ func typeScriptWorker(t *testing.T, addrs, queue string) (stop func()) {
 		await work(connect(), { queues: [%q], concurrency: 1 }, (_, signal) => setTimeout(%d, "", { signal }));`,
 		queue, longJobLength.Milliseconds()))
 	cmd.Dir, cmd.Env, cmd.Stderr = "../typescript", append(os.Environ(), "CARILLON_ADDR="+addrs), os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	return func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	}
+	p := testserver.Start(t, cmd)
+	return func() { _ = p.Kill() }
 }

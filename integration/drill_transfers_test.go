@@ -17,6 +17,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -180,8 +181,7 @@ func (d *transferDrill) await(what string, done func() bool) {
 	}
 	for role, processes := range d.processes {
 		for _, p := range processes {
-			output := p.log.String()
-			d.t.Logf("%s:\n%s", role, output[max(0, len(output)-4000):])
+			d.t.Logf("%s:\n%s", role, p.log.Tail(4000))
 		}
 	}
 	d.t.Fatalf("timed out waiting until %s; %+v", what, d.audit())
@@ -189,7 +189,7 @@ func (d *transferDrill) await(what string, done func() bool) {
 
 // restarted is a process that starts again whenever it ends.
 type restarted struct {
-	log logTail
+	log launch.Log
 
 	mu      sync.Mutex
 	process *os.Process // guarded by mu

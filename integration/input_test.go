@@ -226,7 +226,7 @@ func TestBadInputIsNamed(t *testing.T) {
 		}
 	}
 	select {
-	case <-s.done:
+	case <-s.Exited:
 		t.Fatalf("the server has ended\n%s", s.log)
 	default:
 	}

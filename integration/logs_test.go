@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -33,7 +34,7 @@ func TestFollowPrintsEachLineOnceWhenAHeartbeatRepeatsAcrossAFailover(t *testing
 		survivor = f.nodes[1]
 	}
 	follow := exec.Command(binary(t), "--addr", leader.addr+","+survivor.addr, "executions", "logs", id, "--follow")
-	follow.Stderr = &logTail{}
+	follow.Stderr = &launch.Log{}
 	follower := survivor.startProcess(follow)
 	heartbeat(leader, lines[:2])
 	follower.prints("two")

@@ -200,7 +200,7 @@ func (f *fleet) comesBackEmpty(s *server, says string) {
 	f.t.Helper()
 	s.launch()
 	select {
-	case <-s.done:
+	case <-s.Exited:
 	case <-time.After(hangTimeout):
 		f.t.Fatalf("it runs with the disk that is gone\n%s", s.log)
 	}

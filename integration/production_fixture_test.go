@@ -18,6 +18,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -27,7 +28,7 @@ type production struct {
 	// operator works in the directory that contains prod, with the admin's context.
 	operator *reader
 	// chat has the notifications that were posted.
-	chat *logTail
+	chat *launch.Log
 }
 
 // overTLS sends the fixtures' http:// requests over TLS.
@@ -45,7 +46,7 @@ func startProduction(t *testing.T) *production {
 	}
 	operator, f := newReader(t, &server{t: t}), newFleet(t, 6)
 	operator.profile = savedContext
-	p := &production{twoRegions: &twoRegions{fleet: f, eu: f.nodes[:3:3], us: f.nodes[3:]}, operator: operator, chat: &logTail{}}
+	p := &production{twoRegions: &twoRegions{fleet: f, eu: f.nodes[:3:3], us: f.nodes[3:]}, operator: operator, chat: &launch.Log{}}
 	command := "carillon cluster init --dir prod --region eu --standby-region us --archive-to s3://backups/prod --archive-s3-endpoint $AWS_ENDPOINT_URL"
 	for i, s := range f.nodes {
 		command += fmt.Sprintf(" --%s %s=%s,zone=%c", []string{"node", "standby"}[i/3], f.name(s), s.addr, 'a'+i%3)

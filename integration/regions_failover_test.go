@@ -60,7 +60,7 @@ func (c recoveryCLI) failOver(to string, flags ...string) *carillonv1.Failover {
 
 func killAll(nodes []*server) {
 	for _, s := range nodes {
-		_ = s.cmd.Process.Kill() // it may have ended already
+		_ = s.Cmd.Process.Kill() // it may have ended already
 	}
 	for _, s := range nodes {
 		s.kill()

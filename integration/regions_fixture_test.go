@@ -99,7 +99,7 @@ func (r *twoRegions) eachCrossing(apply func(from, to *server)) {
 func (r *twoRegions) destroy(nodes ...*server) {
 	r.t.Helper()
 	for _, s := range nodes {
-		_ = s.cmd.Process.Kill() // It may have ended already.
+		_ = s.Cmd.Process.Kill() // It may have ended already.
 	}
 	for _, s := range nodes {
 		s.kill()

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -69,30 +71,16 @@ func (f *fleet) killRescues(s *server, rng *rand.Rand) {
 		return err == nil
 	}
 	for range 4 {
-		cmd, output := exec.CommandContext(f.t.Context(), binary(f.t), "cluster", "rescue", "--data", s.dir, "--yes"), &logTail{}
-		cmd.Stdout, cmd.Stderr = output, output
-		if err := cmd.Start(); err != nil {
-			f.t.Fatal(err)
-		}
-		exited := make(chan error, 1)
-		go func() { exited <- cmd.Wait() }()
+		p := testserver.Start(f.t, exec.Command(binary(f.t), "cluster", "rescue", "--data", s.dir, "--yes"))
 		// The marker can exist for less time than await leaves between two checks.
-		for timeout := time.After(hangTimeout); !begun(); {
-			select {
-			case err := <-exited:
-				if err != nil {
-					f.t.Fatalf("the rescue failed: %v\n%s", err, output)
-				}
-				return
-			case <-timeout:
-				f.t.Fatalf("the rescue did not begin\n%s", output)
-			case <-time.After(time.Millisecond):
-			}
+		testwait.Within(hangTimeout).Every(time.Millisecond).Until(f.t, "the rescue begins", func() bool { return begun() || p.HasExited() })
+		if p.HasExited() && !begun() {
+			requireOK(f.t, p.Wait())
+			return
 		}
 		after := time.Duration(rng.IntN(200)) * time.Millisecond
 		time.Sleep(after)
-		_ = cmd.Process.Kill() // it may have ended
-		<-exited
+		_ = p.Kill() // it may have ended
 		f.t.Logf("killed %v after it began to change something; half is done: %v", after, begun())
 		if !begun() {
 			return // it was done: there is nothing to kill any more

@@ -21,8 +21,8 @@ import (
 // snapshotDir copies the node's data directory as a volume snapshot would: a running node is frozen meanwhile.
 func (s *server) snapshotDir() string {
 	s.t.Helper()
-	if s.cmd.Process.Signal(syscall.SIGSTOP) == nil {
-		defer func() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }()
+	if s.Cmd.Process.Signal(syscall.SIGSTOP) == nil {
+		defer func() { _ = s.Cmd.Process.Signal(syscall.SIGCONT) }()
 	}
 	to := filepath.Join(s.t.TempDir(), "copy")
 	copyTree(s.t, s.dir, to)
@@ -260,17 +260,17 @@ func TestNodesThatRanAloneAreNotMerged(t *testing.T) {
 	n2.startIsRefused("n1 at "+n1.addr+" belongs to cluster", "cannot be merged")
 
 	// n2 cannot see n1 during its start, and finds it later.
-	if err := n1.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := n1.Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	n2.start()
-	if err := n1.cmd.Process.Signal(syscall.SIGCONT); err != nil {
+	if err := n1.Cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
 	select {
-	case <-n1.done:
+	case <-n1.Exited:
 		n1.endsRefused("cannot be merged")
-	case <-n2.done:
+	case <-n2.Exited:
 		n2.endsRefused("cannot be merged")
 	case <-time.After(hangTimeout):
 		t.Fatalf("both clusters keep serving\n%s\n%s", n1.log, n2.log)

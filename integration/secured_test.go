@@ -62,7 +62,7 @@ func startSecuredFleet(t *testing.T, args ...string) *securedFleet {
 func (f *securedFleet) send(s *server, caller, request, body string) (status int, response string) {
 	f.t.Helper()
 	verb, path, _ := strings.Cut(request, " ")
-	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(100 * time.Millisecond) {
+	poll(func() bool {
 		req, err := http.NewRequestWithContext(f.t.Context(), verb, "https://"+s.addr+path, strings.NewReader(body))
 		if err != nil {
 			f.t.Fatal(err)
@@ -79,10 +79,10 @@ func (f *securedFleet) send(s *server, caller, request, body string) (status int
 		if _ = res.Body.Close(); err != nil {
 			f.t.Fatal(err)
 		}
-		if res.Header.Get("Retry-After") == "" || time.Now().After(deadline) {
-			return res.StatusCode, string(text)
-		}
-	}
+		status, response = res.StatusCode, string(text)
+		return res.Header.Get("Retry-After") == ""
+	})
+	return status, response
 }
 
 // must makes a request that has to succeed, and decodes the response into out unless that is nil.
@@ -102,15 +102,7 @@ func (f *securedFleet) addCaller(name, grants string) {
 	f.must("root", "POST /v1/tokens", fmt.Sprintf(`{"name":%q,"grants":[%s]}`, name, grants), &created)
 	f.tokens[name] = created.Secret
 	for _, s := range f.nodes {
-		for deadline := time.Now().Add(hangTimeout); ; time.Sleep(50 * time.Millisecond) {
-			status, text := f.send(s, name, "GET /v1/auth/whoami", "")
-			if status == http.StatusOK {
-				break
-			}
-			if time.Now().After(deadline) {
-				f.t.Fatalf("%s does not know the token %s: %s", s.addr, name, text)
-			}
-		}
+		f.await(s, name, "GET /v1/auth/whoami", http.StatusOK, "")
 	}
 }
 

@@ -16,20 +16,19 @@ import (
 
 	jose "github.com/go-jose/go-jose/v4"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // await repeats a request until its status and body are as wanted.
 func (f *securedFleet) await(s *server, caller, request string, status int, text string) {
 	f.t.Helper()
-	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(50 * time.Millisecond) {
-		got, body := f.send(s, caller, request, "")
-		if got == status && strings.Contains(body, text) {
-			return
+	testwait.NoError(f.t, func() error {
+		if got, body := f.send(s, caller, request, ""); got != status || !strings.Contains(body, text) {
+			return fmt.Errorf("%s as %s at %s: want %d with %q, got %d %s", request, caller, s.addr, status, text, got, body)
 		}
-		if time.Now().After(deadline) {
-			f.t.Fatalf("%s as %s: want %d with %q, got %d %s", request, caller, status, text, got, body)
-		}
-	}
+		return nil
+	})
 }
 
 func TestTheModeChangesWithoutFailingACallOrALease(t *testing.T) {

@@ -57,7 +57,7 @@ func TestServeRefusals(t *testing.T) {
 		says []string
 	}{
 		{"a second server on the same data", []string{"--data", running.dir, "--listen", "127.0.0.1:0"}, 1,
-			[]string{running.dir, "in use", fmt.Sprint(running.cmd.Process.Pid)}},
+			[]string{running.dir, "in use", fmt.Sprint(running.Cmd.Process.Pid)}},
 		{"a newer format", []string{"--data", newer, "--listen", "127.0.0.1:0"}, 1, []string{newer, "newer", "999"}},
 		{"data that is a file", []string{"--data", file, "--listen", "127.0.0.1:0"}, 1, []string{file}},
 		{"an address others reach", []string{"--data", t.TempDir(), "--listen", "0.0.0.0:0"}, 2, []string{"--listen", "--insecure", "0.0.0.0"}},

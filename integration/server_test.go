@@ -1,23 +1,20 @@
 package integration
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -48,11 +45,11 @@ type server struct {
 	clockDir string
 	// smallDisk, if set, is the size in bytes of a disk that the process has to itself.
 	smallDisk int
-	cmd       *exec.Cmd
-	// pid is the process's, for those who look while it may be started anew.
-	pid  atomic.Int64
-	done chan struct{} // closed when the process has ended
-	log  *logTail
+	// Process is the latest run, or nil before the first. log is its output.
+	*launch.Process
+	log *launch.Log
+	// pid may be read while another goroutine restarts the server.
+	pid atomic.Int64
 
 	http *http.Client
 }
@@ -90,76 +87,45 @@ func (s *server) start() {
 
 func (s *server) launch() {
 	s.t.Helper()
-	s.log = &logTail{}
-	s.cmd = exec.Command(binary(s.t), append([]string{"serve", "--data", s.dir, "--listen", s.addr}, s.args...)...)
+	cmd := (&launch.Server{Binary: binary(s.t), Dir: s.dir, Addr: s.addr, Args: s.args}).Command()
 	if s.config != "" {
-		s.cmd.Args = []string{s.cmd.Path, "serve", "--config", s.config}
+		cmd.Args = []string{cmd.Path, "serve", "--config", s.config}
 	}
 	if s.binary != "" {
-		s.cmd.Path = s.binary
+		cmd.Path = s.binary
 	}
 	if s.clockDir != "" {
-		s.cmd.Path, s.cmd.Dir = steppedBinary(s.t), s.clockDir
+		cmd.Path, cmd.Dir = steppedBinary(s.t), s.clockDir
 	}
-	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
 	if !s.defaultShards {
-		s.cmd.Env = append(s.cmd.Environ(), "CARILLON_SHARDS=16")
+		cmd.Env = append(cmd.Environ(), "CARILLON_SHARDS=16")
 	}
-	s.cmd.Env = append(s.cmd.Environ(), s.env...)
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Env = append(cmd.Environ(), s.env...)
+	launch.KillWithParent(cmd)
 	if s.prelude != "" {
-		s.runFirst(s.prelude)
+		s.runFirst(cmd, s.prelude)
 	}
 	if s.smallDisk > 0 {
-		s.onSmallDisk()
+		s.onSmallDisk(cmd)
 	}
-	if err := s.cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	s.pid.Store(int64(s.cmd.Process.Pid))
-	done := make(chan struct{})
-	s.done = done
-	cmd := s.cmd
-	go func() { // ends with the process
-		_ = cmd.Wait()
-		close(done)
-	}()
+	p, err := launch.Start(cmd)
+	requireOK(s.t, err)
+	s.Process, s.log = p, p.Log
+	s.pid.Store(int64(cmd.Process.Pid))
 }
 
 // runFirst makes the process run a shell command before it becomes the server. In the command, $0 is the data directory.
-func (s *server) runFirst(command string) {
-	s.cmd.Args = append([]string{"sh", "-c", command + ` && exec "$@"`, s.dir, s.cmd.Path}, s.cmd.Args[1:]...)
-	s.cmd.Path = "/bin/sh"
+func (s *server) runFirst(cmd *exec.Cmd, command string) {
+	cmd.Args = append([]string{"sh", "-c", command + ` && exec "$@"`, s.dir, cmd.Path}, cmd.Args[1:]...)
+	cmd.Path = "/bin/sh"
 }
 
 func (s *server) waitReady() error {
-	ctx, cancel := context.WithTimeout(context.Background(), hangTimeout)
-	defer cancel()
-	tick := time.NewTicker(25 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		code, body := s.get("/readyz")
-		if code == http.StatusOK {
-			return nil
-		}
-		select {
-		case <-s.done:
-			return fmt.Errorf("it has ended: %v", s.cmd.ProcessState)
-		case <-ctx.Done():
-			return fmt.Errorf("%w; /readyz responds with %d %s", ctx.Err(), code, body)
-		case <-tick.C:
-		}
+	probe := launch.Probe(s.http, s.url("/readyz"), http.StatusOK)
+	if s.Process == nil { // a command from the manual has started it
+		return launch.Poll(context.Background(), hangTimeout, 25*time.Millisecond, probe)
 	}
-}
-
-// freeAddr reserves a loopback address, which a server can keep across restarts.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	addr, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return addr
+	return s.Await(context.Background(), hangTimeout, probe)
 }
 
 func newHTTPClient() *http.Client {
@@ -170,35 +136,28 @@ func newHTTPClient() *http.Client {
 
 // kill ends the process at once, as a crash would.
 func (s *server) kill() {
-	if s.cmd == nil || s.cmd.Process == nil {
-		return
+	if s.Process != nil {
+		_ = s.Kill() // it may have exited
 	}
-	_ = s.cmd.Process.Signal(syscall.SIGKILL)
-	<-s.done
 }
 
 // stop asks the process to end and returns its exit code.
 func (s *server) stop() int {
 	s.t.Helper()
-	_ = s.cmd.Process.Signal(syscall.SIGTERM)
+	_ = s.Cmd.Process.Signal(syscall.SIGTERM)
 	return s.exitCode()
 }
 
 // exitCode is that of a process that ends by itself.
 func (s *server) exitCode() int {
 	s.t.Helper()
-	select {
-	case <-s.done:
-	case <-time.After(hangTimeout):
-		_ = s.cmd.Process.Signal(syscall.SIGQUIT) // puts its goroutines in the log
-		select {
-		case <-s.done:
-		case <-time.After(5 * time.Second):
-		}
+	if !s.ExitsWithin(hangTimeout) {
+		_ = s.Cmd.Process.Signal(syscall.SIGQUIT) // puts its goroutines in the log
+		s.ExitsWithin(5 * time.Second)
 		s.kill()
 		s.t.Fatalf("server did not stop\n%s", s.log)
 	}
-	return s.cmd.ProcessState.ExitCode()
+	return s.Cmd.ProcessState.ExitCode()
 }
 
 func (s *server) url(path string) string { return "http://" + s.addr + path }
@@ -226,33 +185,4 @@ func (s *server) workers() carillonv1connect.WorkerServiceClient {
 
 func (s *server) executions() carillonv1connect.ExecutionServiceClient {
 	return carillonv1connect.NewExecutionServiceClient(s.http, s.url(""))
-}
-
-// logTail keeps the last lines a process wrote.
-type logTail struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *logTail) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.b.Len() > 256<<10 {
-		rest := bytes.Clone(l.b.Bytes()[l.b.Len()-64<<10:])
-		l.b.Reset()
-		l.b.Write(rest)
-	}
-	return l.b.Write(p)
-}
-
-func (l *logTail) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
-func (l *logTail) reset() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.b.Reset()
 }

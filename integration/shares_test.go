@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -45,7 +46,7 @@ func wantShare(t *testing.T, what string, got, want int) {
 // benchmark only has to report every figure; TestDrillATenantFloodsTheWorkers and TestW6SharesThroughTheBinary check the shares.
 func TestTheFairnessBenchmarkReportsItsShares(t *testing.T) {
 	aloneAtFullSize(t)
-	bench, log := exec.Command(binary(t), "bench", "fair", "--shards", "16", "--n", testtier.Size("2000", "60000"), "-o", "json"), &logTail{}
+	bench, log := exec.Command(binary(t), "bench", "fair", "--shards", "16", "--n", testtier.Size("2000", "60000"), "-o", "json"), &launch.Log{}
 	bench.Stderr = log
 	out, err := bench.Output()
 	if err != nil {

@@ -44,10 +44,8 @@ func wantText(t *testing.T, got string, parts ...string) {
 
 func (s *server) awaitZoneChange(id string) {
 	s.t.Helper()
-	for until := time.Now().Add(hangTimeout); !strings.Contains(s.cli("schedule", "zone-changes"), id); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(until) {
-			s.t.Fatalf("job %s has not moved to the new rules\n%s", id, s.log)
-		}
+	if !poll(func() bool { return strings.Contains(s.cli("schedule", "zone-changes"), id) }) {
+		s.t.Fatalf("job %s has not moved to the new rules\n%s", id, s.log)
 	}
 }
 

@@ -56,7 +56,7 @@ func TestStatusAndVerifyNameUnreachableNodes(t *testing.T) {
 		}
 	}
 
-	if err := f.nodes[0].cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := f.nodes[0].Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	asked.awaitStatus("the others lead all shards", func(c *carillonv1.GetClusterResponse) bool {

@@ -147,9 +147,9 @@ func (b *deferredBacklog) overload(leader *atomic.Pointer[server]) (stop func())
 		for b.isEager.Load() {
 			time.Sleep(50 * time.Millisecond)
 			if s := leader.Load(); s != nil {
-				_ = s.cmd.Process.Signal(syscall.SIGSTOP) // add fails if the process has ended
+				_ = s.Cmd.Process.Signal(syscall.SIGSTOP) // add fails if the process has ended
 				time.Sleep(250 * time.Millisecond)
-				_ = s.cmd.Process.Signal(syscall.SIGCONT)
+				_ = s.Cmd.Process.Signal(syscall.SIGCONT)
 			}
 		}
 	})

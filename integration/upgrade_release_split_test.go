@@ -65,7 +65,7 @@ func (f *fleet) splitUnderReleasedClients(released string) {
 	await(f.t, "the released consumer has seen every job succeed", func() bool { return namesAll(tail.log.String()) })
 	for _, p := range []*programWorker{worker, tail} {
 		if p.signal(syscall.SIGTERM); p.ends() != 0 {
-			f.t.Errorf("%s failed", p.cmd)
+			f.t.Errorf("%s failed", p.Cmd)
 		}
 	}
 	ids, err := os.ReadFile(ran)

@@ -153,10 +153,8 @@ func (f *fleet) submit() *submitter {
 func (s *submitter) awaitMore() {
 	s.t.Helper()
 	goal := s.acknowledged.Load() + 300
-	for deadline := time.Now().Add(hangTimeout); s.acknowledged.Load() < goal; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.t.Fatalf("the cluster stopped accepting jobs after %d", s.finish())
-		}
+	if !poll(func() bool { return s.acknowledged.Load() >= goal }) {
+		s.t.Fatalf("the cluster stopped accepting jobs after %d", s.finish())
 	}
 }
 

@@ -66,11 +66,8 @@ func TestVerifyOneNode(t *testing.T) {
 		t.Errorf("%d %s", status, body)
 	}
 	runs := func() float64 { return s.metric("carillon_verify_runs_total") }
-	for asked, until := runs(), time.Now().Add(hangTimeout); runs() <= asked; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(until) {
-			t.Fatal("nothing is verified unasked")
-		}
-	}
+	asked := runs()
+	await(t, "a verification runs without a request", func() bool { return runs() > asked })
 	if wrong := s.metric("carillon_verify_violations_total"); wrong != 0 {
 		t.Errorf("%v violations", wrong)
 	}

@@ -14,15 +14,17 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/launch"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // programWorker is a worker in a process of its own, most often a "carillon work".
 type programWorker struct {
-	t   *testing.T
-	cmd *exec.Cmd
-	log *logTail
+	t *testing.T
+	*launch.Process
+	log *launch.Log
 }
 
 // work runs script in a shell for each execution of a queue named like the worker.
@@ -39,33 +41,12 @@ func (s *server) startWorker(args ...string) *programWorker {
 
 func (s *server) startProcess(cmd *exec.Cmd) *programWorker {
 	s.t.Helper()
-	w := &programWorker{t: s.t, cmd: cmd, log: &logTail{}}
-	w.cmd.Stdout = w.log
-	if w.cmd.Stderr == nil {
-		w.cmd.Stderr = w.log
-	}
-	if w.cmd.SysProcAttr == nil {
-		w.cmd.SysProcAttr = &syscall.SysProcAttr{}
-	}
-	w.cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	if err := w.cmd.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	w.t.Cleanup(func() {
-		w.signal(syscall.SIGCONT)
-		w.signal(syscall.SIGKILL)
-		if w.cmd.ProcessState == nil {
-			_ = w.cmd.Wait() // it was killed
-		}
-		if w.t.Failed() {
-			w.t.Logf("worker's log:\n%s", w.log)
-		}
-	})
-	return w
+	p := testserver.Start(s.t, cmd)
+	return &programWorker{s.t, p, p.Log}
 }
 
 // signal fails only if the process has ended.
-func (w *programWorker) signal(sig os.Signal) { _ = w.cmd.Process.Signal(sig) }
+func (w *programWorker) signal(sig os.Signal) { _ = w.Cmd.Process.Signal(sig) }
 
 // hurry signals until the worker has heard it twice: signals that come close together count as one.
 func (w *programWorker) hurry() {
@@ -82,10 +63,10 @@ func (w *programWorker) hurry() {
 // ends waits for the process, which is to end by itself, and returns its exit code.
 func (w *programWorker) ends() int {
 	w.t.Helper()
-	timer := time.AfterFunc(hangTimeout, func() { w.signal(syscall.SIGKILL) })
-	defer timer.Stop()
-	_ = w.cmd.Wait() // the state says it
-	return w.cmd.ProcessState.ExitCode()
+	if !w.ExitsWithin(hangTimeout) {
+		_ = w.Kill() // the exit code reports it
+	}
+	return w.Cmd.ProcessState.ExitCode()
 }
 
 // fifo is a named pipe through which a script tells something.

@@ -1,15 +1,14 @@
 package node
 
 import (
-	"context"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
 // auditRecords returns the first page of the audit records that match a query string.
@@ -45,13 +44,12 @@ func TestAStartImportsTheRecordOfAnOfflineOperation(t *testing.T) {
 	for range 2 {
 		n = runNode(t, dir, nil)
 		var records []any
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		err := loop.Until(ctx, func() bool {
+		testwait.Within(30*time.Second).Until(t, "the record is imported", func() bool {
 			records = n.auditRecords("category=AUDIT_CATEGORY_RECOVERY")
 			return len(records) > 0
 		})
-		if cancel(); err != nil || len(records) != 1 || records[0].(map[string]any)["outcome"] != "ok" {
-			t.Fatalf("the records are %v: %v", records, err)
+		if len(records) != 1 || records[0].(map[string]any)["outcome"] != "ok" {
+			t.Fatalf("the records are %v", records)
 		}
 		n.stop()
 	}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
@@ -11,7 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -77,10 +76,8 @@ func TestMeasuringAConsumersLagReportsAnUndecodableRow(t *testing.T) {
 	damageRows(t, dir, fsm.KindEvent)
 
 	a = runEventNode(t, dir, oneShard)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if loop.Until(ctx, func() bool { return a.metric(`carillon_alarm_raised{alarm="corrupt-row"}`) == 1 }) != nil {
-		t.Error("the alarm was not raised")
-	}
+	testwait.Within(time.Minute).Until(t, "the alarm is raised", func() bool {
+		return a.metric(`carillon_alarm_raised{alarm="corrupt-row"}`) == 1
+	})
 	a.createLater("other", "q", "healthy")
 }

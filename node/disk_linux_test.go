@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
@@ -19,14 +18,8 @@ func TestANodeWhoseDiskStallsTurnsUnreadyAndStillServes(t *testing.T) {
 	configs := splitConfigs(t, 3)
 	pipe := filepath.Join(configs[0].DataDir, "PROBE")
 	noError(t, syscall.Mkfifo(pipe, 0o600))
-	var nodes sync.WaitGroup
-	t.Cleanup(nodes.Wait)
 	for _, cfg := range configs {
-		nodes.Go(func() {
-			if err := Run(t.Context(), cfg); err != nil {
-				t.Errorf("%s: %v", cfg.Name, err)
-			}
-		})
+		launchNode(t, cfg).StopEarly()
 	}
 	t.Cleanup(func() {
 		if reader, err := os.OpenFile(pipe, os.O_RDWR, 0); err == nil {

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"crypto/rand"
 	"fmt"
 	"strings"
@@ -9,7 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -28,17 +27,12 @@ func commitBody(cursor string, version uint64) string {
 // awaitText repeats a request until its response contains text, or until it does not.
 func (a eventAPI) awaitText(request, text string, contains bool) {
 	a.t.Helper()
-	ctx, cancel := context.WithTimeout(a.t.Context(), time.Minute)
-	defer cancel()
-	for {
-		_, response, _ := a.send(request, "")
-		if strings.Contains(response, text) == contains {
-			return
+	testwait.Within(time.Minute).NoError(a.t, func() error {
+		if _, response, _ := a.send(request, ""); strings.Contains(response, text) != contains {
+			return fmt.Errorf("%s: waited for %q to be present (%t) in:\n%s", request, text, contains, response)
 		}
-		if loop.Sleep(ctx, 100*time.Millisecond) != nil {
-			a.t.Fatalf("%s: waited for %q to be present (%t) in:\n%s", request, text, contains, response)
-		}
-	}
+		return nil
+	})
 }
 
 func TestACheckpointIsDurableAndChangesByCompareAndSet(t *testing.T) {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,13 +12,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node/internal/identity"
 )
 
@@ -72,15 +71,17 @@ func awaitWhoAmI(t *testing.T, addr, token string, want int, meanwhile ...int) {
 // awaitHTTPStatus waits until a GET has the wanted status. Any other than those in meanwhile fails the test.
 func awaitHTTPStatus(t *testing.T, addr, token, path string, want int, meanwhile ...int) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	testwait.Within(time.Minute).Every(10*time.Millisecond).NoError(t, func() error {
 		status, res := callWithToken(t, addr, token, "GET", path, "")
 		if status == want {
-			return
+			return nil
 		}
-		if !slices.Contains(meanwhile, status) || time.Now().After(deadline) {
-			t.Fatalf("%s: got %d %v, want %d", addr, status, res, want)
+		err := fmt.Errorf("%s: got %d %v, want %d", addr, status, res, want)
+		if !slices.Contains(meanwhile, status) {
+			t.Fatal(err)
 		}
-	}
+		return err
+	})
 }
 
 func TestAuthenticationSurvivesARestartWithoutTheFlagAndALostControlPlane(t *testing.T) {
@@ -132,17 +133,10 @@ func TestThreeNewNodesEnforceFromTheFirstRequestAndShareRevocations(t *testing.T
 	testtier.Slow(t)
 	var peers []Peer
 	for i := range 3 {
-		addr, err := freeport.Addr()
-		if err != nil {
-			t.Fatal(err)
-		}
+		addr := testserver.Addr(t)
 		peers = append(peers, Peer{Name: fmt.Sprint("n", i), Addr: addr})
 	}
 	clusterSecret := writePrivateText(t, "the-cluster-secret-of-this-test")
-	ctx, stop := context.WithCancel(context.Background())
-	var nodes sync.WaitGroup
-	defer nodes.Wait()
-	defer stop()
 	for i, peer := range peers {
 		cfg := DefaultConfig()
 		cfg.Name, cfg.Listen, cfg.Peers, cfg.ClusterSecretFile, cfg.DataDir = peer.Name, peer.Addr, peers, clusterSecret, t.TempDir()
@@ -151,11 +145,7 @@ func TestThreeNewNodesEnforceFromTheFirstRequestAndShareRevocations(t *testing.T
 		if i == 2 {
 			cfg.Security.AdminTokenFile = writePrivateText(t, identityAdminToken)
 		}
-		nodes.Go(func() {
-			if err := Run(ctx, cfg); err != nil && ctx.Err() == nil {
-				t.Errorf("%s: %v", peer.Name, err)
-			}
-		})
+		launchNode(t, cfg).StopEarly()
 	}
 	for _, peer := range peers {
 		awaitWhoAmI(t, peer.Addr, "", http.StatusUnauthorized, 0, http.StatusServiceUnavailable)

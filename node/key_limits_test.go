@@ -1,13 +1,12 @@
 package node
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 func TestTheWarningOfPerKeyLimitsFollowsTheSettings(t *testing.T) {
@@ -29,9 +28,5 @@ func TestTheWarningOfPerKeyLimitsFollowsTheSettings(t *testing.T) {
 	a.ok("POST /v1/queues", `{"name":"q","keyConcurrency":1}`, nil)
 	a.stop()
 	a = runEventNode(t, dir, nil)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if loop.Until(ctx, warns) != nil {
-		t.Error("no warning after a restart")
-	}
+	testwait.Within(time.Minute).Until(t, "the warning returns after a restart", warns)
 }

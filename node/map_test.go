@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -17,29 +16,10 @@ import (
 )
 
 func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
-	ready, stopped := make(chan *Running, 1), make(chan error, 1)
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.Logger = t.TempDir(), "127.0.0.1:0", 2, slog.New(slog.DiscardHandler)
-	cfg.Ready = func(r *Running) { ready <- r }
-	n, err := newNode(cfg, newSecretFiles(cfg))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := n.bind(); err != nil {
-		t.Fatal(err)
-	}
-	go func() { stopped <- errors.Join(n.run(t.Context()), n.close()) }()
-	var running *Running
-	select {
-	case running = <-ready:
-	case err := <-stopped:
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := <-stopped; err != nil {
-			t.Error(err)
-		}
-	})
+	running := startSplitNodes(t, cfg)[0]
+	n := running.node
 
 	next := shard.EvenMap(n.local.Map.Current().Version()+1, 1, 2, 9) // shard 9 has no replica
 	n.local.Map.Publish(next)
@@ -61,7 +41,7 @@ func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
 	if !strings.Contains(metrics.Body.String(), "\ncarillon_shards_without_leader 1\n") {
 		t.Error("the metrics do not count the new shard")
 	}
-	backups := carillonv1connect.NewBackupServiceClient(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.Address)
+	backups := carillonv1connect.NewBackupServiceClient(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.addr)
 	layout, err := backups.GetBackupLayout(t.Context(), connect.NewRequest(&carillonv1.GetBackupLayoutRequest{}))
 	if err != nil {
 		t.Fatal(err)

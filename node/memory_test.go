@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"log/slog"
 	"net/http"
 	"os"
@@ -10,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // An in-memory node works like any other, reports when it is ready, and writes no files.
@@ -17,20 +18,11 @@ func TestNodeInMemory(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := t.TempDir()
 	t.Chdir(dir)
-	ready := make(chan *Running, 1)
 	cfg := DefaultConfig()
 	cfg.InMemory, cfg.DataDir, cfg.Listen, cfg.VirtualClock = true, "", "127.0.0.1:0", march
-	cfg.Logger = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	cfg.Ready = func(r *Running) { ready <- r }
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- Run(ctx, cfg) }()
-	var r *Running
-	select {
-	case r = <-ready:
-	case err := <-ended:
-		t.Fatal(err)
-	}
+	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	launched := launchNode(t, cfg)
+	r := launched.AwaitReady()
 	n := &running{t: t, addr: r.Address}
 	n.must("POST", "/v1/jobs", map[string]any{"id": "a", "queue": "mail", "schedule": map[string]any{"delay": "3600s"}})
 	if work := settled(t, r); work.Leased != 0 || work.Queues["mail"].Ready != 0 {
@@ -50,10 +42,7 @@ func TestNodeInMemory(t *testing.T) {
 		t.Errorf("alarms: %v", res["alarms"])
 	}
 	http.DefaultClient.CloseIdleConnections()
-	stop()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
+	launched.Stop()
 	files, err := os.ReadDir(dir)
 	if err != nil || len(files) > 0 {
 		t.Errorf("it left %v, %v", files, err)
@@ -61,24 +50,17 @@ func TestNodeInMemory(t *testing.T) {
 }
 
 // settled waits until the node is idle and returns its work. A call can return before all of its effects have happened.
-func settled(t *testing.T, r *Running) Work {
+func settled(t *testing.T, r *Running) (work Work) {
 	t.Helper()
-	poll := time.NewTicker(time.Millisecond)
-	defer poll.Stop()
-	for ended := time.After(20 * time.Second); ; {
-		work, err := r.Work(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if work.Settled {
-			return work
-		}
-		select {
-		case <-poll.C:
-		case <-ended:
-			t.Fatalf("never settled: %+v", work)
-		}
+	if !testwait.Within(20 * time.Second).Every(time.Millisecond).Poll(func() bool {
+		var err error
+		work, err = r.Work(t.Context())
+		noError(t, err)
+		return work.Settled
+	}) {
+		t.Fatalf("never settled: %+v", work)
 	}
+	return work
 }
 
 func TestInMemoryNodeRejectsClusterAndEtcdSettings(t *testing.T) {

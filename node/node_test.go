@@ -19,6 +19,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
@@ -32,6 +33,8 @@ type running struct {
 	t    testing.TB
 	addr string
 	stop func()
+	// reported is what Config.Ready received.
+	reported *Running
 }
 
 func runNode(t testing.TB, dir string, change func(*Config)) *running {
@@ -39,42 +42,21 @@ func runNode(t testing.TB, dir string, change func(*Config)) *running {
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Shards = dir, "127.0.0.1:0", 4
 	cfg.CacheBytes, cfg.MemTableBytes = 8<<20, 4<<20
-	cfg.Logger = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	if change != nil {
 		change(&cfg)
 	}
-	_ = os.Remove(filepath.Join(dir, "address"))
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- Run(ctx, cfg) }()
-	n := &running{t: t, stop: func() {
-		cancel()
-		if err := <-ended; err != nil {
-			t.Errorf("node: %v", err)
-		}
-		ended <- nil
-	}}
-	t.Cleanup(n.stop)
-	deadline := time.After(2 * time.Minute)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if b, err := os.ReadFile(filepath.Join(dir, "address")); err == nil {
-			n.addr = strings.TrimSpace(string(b))
-			if code, _ := n.call("GET", "/readyz", nil); code == http.StatusOK {
-				return n
-			}
-		}
-		select {
-		case err := <-ended:
-			ended <- err
-			t.Fatalf("node ended: %v", err)
-		case <-deadline:
-			_, why := n.call("GET", "/readyz", nil)
-			t.Fatalf("node is not ready: %v", why)
-		case <-tick.C:
-		}
-	}
+	n := launchNode(t, cfg)
+	reported := n.AwaitReady()
+	return &running{t: t, addr: reported.Address, stop: n.Stop, reported: reported}
+}
+
+// launchNode starts a node without waiting for it.
+func launchNode(t testing.TB, cfg Config) *testnode.Node[*Running] {
+	return testnode.Start(t, func(ctx context.Context, ready func(*Running)) error {
+		cfg.Ready = ready
+		return Run(ctx, cfg)
+	})
 }
 
 // call makes a REST call and returns the status and the decoded response.
@@ -121,14 +103,6 @@ func (n *running) must(method, path string, body any) map[string]any {
 		n.t.Fatalf("%s %s: %d %v", method, path, code, out)
 	}
 	return out
-}
-
-// testLog writes a node's log to the test's.
-type testLog struct{ t testing.TB }
-
-func (l testLog) Write(p []byte) (int, error) {
-	l.t.Log(strings.TrimSpace(string(p)))
-	return len(p), nil
 }
 
 // TestLifeOfOneJob creates, fires, claims and completes a job over REST, and checks that its history survives a restart.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // An empty directory loses every job of a single node, and is safe in a cluster only while the other nodes have a majority.
@@ -19,10 +19,7 @@ func TestTheAdviceForADamagedDirectoryFitsTheNode(t *testing.T) {
 	}
 	addrs := make([]string, 2)
 	for i := range addrs {
-		addrs[i], err = freeport.Addr()
-		if err != nil {
-			t.Fatal(err)
-		}
+		addrs[i] = testserver.Addr(t)
 	}
 	for _, isClustered := range []bool{false, true} {
 		cfg := DefaultConfig()

@@ -16,15 +16,16 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -46,15 +47,7 @@ func noError(t testing.TB, err error) {
 	}
 }
 
-// awaitNoError repeats try until it succeeds.
-func awaitNoError(t testing.TB, try func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	var err error
-	_ = loop.Until(ctx, func() bool { err = try(); return err == nil })
-	noError(t, err)
-}
+var awaitNoError = testwait.NoError
 
 // splitConfigs returns the configurations of a new cluster with one shard.
 func splitConfigs(t *testing.T, nodes int) []Config {
@@ -66,11 +59,9 @@ func splitConfigs(t *testing.T, nodes int) []Config {
 		cfg := DefaultConfig()
 		cfg.Name, cfg.DataDir, cfg.Listen, cfg.Shards = fmt.Sprint("n", i+1), t.TempDir(), "127.0.0.1:0", 1
 		cfg.CacheBytes, cfg.MemTableBytes, cfg.DiskReserveBytes, cfg.ShutdownTimeout = 8<<20, 4<<20, 0, 6*time.Second
-		cfg.Logger = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", cfg.Name)
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", cfg.Name)
 		if nodes > 1 {
-			addr, err := freeport.Addr()
-			noError(t, err)
-			cfg.Listen, cfg.ClusterSecretFile = addr, secret
+			cfg.Listen, cfg.ClusterSecretFile = testserver.Addr(t), secret
 			peers = append(peers, Peer{Name: cfg.Name, Addr: cfg.Listen})
 		}
 		configs[i] = cfg
@@ -84,33 +75,23 @@ func splitConfigs(t *testing.T, nodes int) []Config {
 // startSplitNodes returns when all nodes are ready.
 func startSplitNodes(t *testing.T, configs ...Config) (nodes []*splitNode) {
 	t.Helper()
-	ready := make(chan error, 2*len(configs))
+	var launched []*testnode.Node[*Running]
 	for _, cfg := range configs {
-		cfg.Ready = func(*Running) { ready <- nil }
-		n, err := newNode(cfg, newSecretFiles(cfg))
-		noError(t, err)
-		noError(t, n.bind())
-		ctx, cancel := context.WithCancel(t.Context())
-		var run sync.WaitGroup
-		run.Go(func() {
-			if err := errors.Join(n.run(ctx), n.close()); err != nil {
-				t.Errorf("node %s: %v", cfg.Name, err)
-				ready <- err
+		n := new(splitNode)
+		nodes = append(nodes, n)
+		launched = append(launched, testnode.Start(t, func(ctx context.Context, ready func(*Running)) (err error) {
+			cfg.Ready = ready
+			if n.node, err = newNode(cfg, newSecretFiles(cfg)); err != nil {
+				return err
 			}
-		})
-		r := &running{t: t, addr: n.web.Listener().Addr().String(), stop: func() { cancel(); run.Wait() }}
-		t.Cleanup(r.stop)
-		nodes = append(nodes, &splitNode{running: r, node: n})
+			if err = n.node.bind(); err == nil {
+				err = n.node.run(ctx)
+			}
+			return errors.Join(err, n.node.close())
+		}).StopEarly())
 	}
-	for range nodes {
-		select {
-		case err := <-ready:
-			noError(t, err)
-		case <-time.After(2 * time.Minute):
-			t.Fatal("a node is not ready")
-		}
-	}
-	for _, n := range nodes {
+	for i, n := range nodes {
+		n.running = &running{t: t, addr: launched[i].AwaitReady().Address, stop: launched[i].Stop}
 		n.services = n.node.live.Load()
 	}
 	return nodes

@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -12,15 +11,16 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -32,9 +32,7 @@ type tlsNode struct {
 	// caller verifies the node's certificate.
 	caller *tls.Config
 	addr   string
-	ready  chan string
-	ended  chan error
-	stop   func()
+	*testnode.Node[*Running]
 }
 
 func newTLSNode(t *testing.T, authority certs.Directory) *tlsNode {
@@ -50,38 +48,14 @@ func newTLSNode(t *testing.T, authority certs.Directory) *tlsNode {
 	}
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Shards, cfg.CacheBytes, cfg.MemTableBytes = t.TempDir(), "127.0.0.1:0", 2, 8<<20, 4<<20
-	cfg.Logger = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelError}))
+	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
 	cfg.Security = Security{TLSCertFile: issued.CertFile, TLSKeyFile: issued.KeyFile, TLSClientCAFile: issued.CAFile}
 	return &tlsNode{cfg: cfg, caller: &tls.Config{RootCAs: pool}}
 }
 
-func (n *tlsNode) start(t *testing.T) {
-	ctx, cancel := context.WithCancel(context.Background())
-	cfg, ready, ended := n.cfg, make(chan string, 1), make(chan error, 1)
-	cfg.Ready = func(r *Running) { ready <- r.Address }
-	go func() {
-		ended <- Run(ctx, cfg)
-		close(ended)
-	}()
-	n.ready, n.ended, n.stop = ready, ended, sync.OnceFunc(func() {
-		cancel()
-		if err := <-ended; err != nil {
-			t.Errorf("%s: %v", cfg.Name, err)
-		}
-	})
-	t.Cleanup(n.stop)
-}
+func (n *tlsNode) start(t *testing.T) { n.Node = launchNode(t, n.cfg) }
 
-func (n *tlsNode) awaitReady(t *testing.T) {
-	t.Helper()
-	select {
-	case n.addr = <-n.ready:
-	case err := <-n.ended:
-		t.Fatalf("%s ended: %v", n.cfg.Name, err)
-	case <-time.After(2 * time.Minute):
-		t.Fatalf("%s is not ready", n.cfg.Name)
-	}
-}
+func (n *tlsNode) awaitReady() { n.addr = n.AwaitReady().Address }
 
 func (n *tlsNode) client(http2 bool) *http.Client {
 	transport := &http.Transport{TLSClientConfig: n.caller.Clone(), Protocols: new(http.Protocols), DisableKeepAlives: true}
@@ -137,7 +111,7 @@ func TestSingleNodeServesEveryProtocolOverTLS(t *testing.T) {
 	t.Parallel()
 	n := newTLSNode(t, certs.Directory(t.TempDir()))
 	n.start(t)
-	n.awaitReady(t)
+	n.awaitReady()
 	n.checkEveryProtocol(t)
 	if got := n.get(t, n.client(false), "https://"+n.addr+"/metrics"); !strings.Contains(got, "\ncarillon_tls_certificate_expiry_timestamp_seconds ") {
 		t.Errorf("the metrics lack the certificate's expiry: %.200s", got)
@@ -145,12 +119,9 @@ func TestSingleNodeServesEveryProtocolOverTLS(t *testing.T) {
 	if err := os.WriteFile(n.cfg.Security.TLSKeyFile, []byte("-----BEGIN"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for began := time.Now(); !strings.Contains(n.get(t, n.client(false), "https://"+n.addr+"/v1/cluster"), `"tls-certificate"`); {
-		if time.Since(began) > time.Minute {
-			t.Fatal("a damaged key raised no alarm")
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
+	testwait.Within(time.Minute).Until(t, "the damaged key raises an alarm", func() bool {
+		return strings.Contains(n.get(t, n.client(false), "https://"+n.addr+"/v1/cluster"), `"tls-certificate"`)
+	})
 }
 
 func TestUnusableTLSFilesFailTheStartBeforeAnythingIsOpened(t *testing.T) {
@@ -175,10 +146,7 @@ func newTLSCluster(t *testing.T, secretFile string) (nodes []*tlsNode) {
 	authority := certs.Directory(t.TempDir())
 	var peers []Peer
 	for i := range 4 {
-		addr, err := freeport.Addr()
-		if err != nil {
-			t.Fatal(err)
-		}
+		addr := testserver.Addr(t)
 		n := newTLSNode(t, authority)
 		n.cfg.Name, n.cfg.Listen, n.cfg.ClusterSecretFile = fmt.Sprint("n", i+1), addr, secretFile
 		nodes, peers = append(nodes, n), append(peers, Peer{Name: n.cfg.Name, Addr: n.cfg.Listen})
@@ -193,20 +161,17 @@ func newTLSCluster(t *testing.T, secretFile string) (nodes []*tlsNode) {
 // write stores a queue's settings, which needs etcd and the shards, and retries while leaders change.
 func (n *tlsNode) write(t *testing.T, queue string) {
 	t.Helper()
-	var got any
-	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(50 * time.Millisecond) {
+	var status int
+	testwait.Within(time.Minute).Poll(func() bool {
 		res, err := n.client(false).Post("https://"+n.addr+"/v1/queues", "application/json", strings.NewReader(`{"name":"`+queue+`"}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		_ = res.Body.Close()
-		if got = res.Status; res.StatusCode < 300 || res.StatusCode == http.StatusConflict {
-			return
-		} else if res.StatusCode < 500 {
-			break
-		}
+		status = res.StatusCode
+		return status < 500
+	})
+	if status >= 300 && status != http.StatusConflict {
+		t.Fatalf("%s cannot create %s: status %d", n.cfg.Name, queue, status)
 	}
-	t.Fatalf("%s cannot create %s: %v", n.cfg.Name, queue, got)
 }
 
 // acceptsSecret reports whether the node serves etcd's peer protocol to a holder of the secret.
@@ -236,10 +201,10 @@ func TestClusterWithTLSRotatesItsSecretWithoutDowntime(t *testing.T) {
 		n.start(t)
 	}
 	for _, n := range nodes[:3] {
-		n.awaitReady(t)
+		n.awaitReady()
 	}
 	nodes[3].start(t)
-	nodes[3].awaitReady(t)
+	nodes[3].awaitReady()
 	nodes[0].checkEveryProtocol(t)
 	// The next start finds a key, as it would after an earlier release.
 	if err := errors.Join(os.Mkdir(leftover, 0o700), os.WriteFile(filepath.Join(leftover, peer.KeyFile), []byte("PRIVATE KEY"), 0o600)); err != nil {
@@ -248,11 +213,11 @@ func TestClusterWithTLSRotatesItsSecretWithoutDowntime(t *testing.T) {
 
 	for round, secrets := range [][2]string{{oldSecret, newSecret}, {newSecret, oldSecret}, {newSecret, ""}} {
 		for i, n := range nodes {
-			n.stop()
+			n.Stop()
 			nodes[(i+3)%4].write(t, fmt.Sprintf("without-%s-%d", n.cfg.Name, round))
 			n.cfg.ClusterSecretFile, n.cfg.AdditionalSecretFile = secrets[0], secrets[1]
 			n.start(t)
-			n.awaitReady(t)
+			n.awaitReady()
 			n.write(t, fmt.Sprintf("through-%s-%d", n.cfg.Name, round))
 		}
 		if gotOld, gotNew := nodes[0].acceptsSecret(t, oldSecret), nodes[0].acceptsSecret(t, newSecret); gotOld != (round < 2) || !gotNew {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -37,14 +38,7 @@ func start(t *testing.T, s *clienttest.Server, config Config) (stop func()) {
 	return stop
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
+var await = testwait.Within(time.Minute).Until
 
 func create(t *testing.T, s *clienttest.Server, job client.Job) {
 	job.Retry = &client.RetryPolicy{MaxAttempts: 1}

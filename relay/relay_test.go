@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -317,11 +317,8 @@ func TestURLWithAnAddressThatIsNotPublicIsRefusedAtOnce(t *testing.T) {
 }
 
 func TestHostThatTakesNoConnectionCostsNoAttempt(t *testing.T) {
-	unused, err := freeport.Addr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = to(t, "http://"+unused, nil).Handle(t.Context(), &client.Execution{})
+	unused := testserver.Addr(t)
+	_, err := to(t, "http://"+unused, nil).Handle(t.Context(), &client.Execution{})
 	if kindOf(err) != "snooze" || !strings.Contains(err.Error(), "nothing was sent") {
 		t.Errorf("error is %v", err)
 	}

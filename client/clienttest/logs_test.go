@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -93,9 +94,14 @@ func TestTheLastLinesOfAnAttemptThatHasLostItsLeaseAreStored(t *testing.T) {
 		return nil, ctx.Err()
 	})
 	e, err := srv.Client().WaitExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: req.Id})
-	for close(ended); err == nil && !e.HasLogs; time.Sleep(10 * time.Millisecond) {
-		e, err = srv.Client().GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: req.Id})
+	close(ended)
+	if err != nil {
+		t.Fatal(err)
 	}
+	testwait.Until(t, "the execution has logs", func() bool {
+		e, err = srv.Client().GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: req.Id})
+		return err != nil || e.HasLogs
+	})
 	if err != nil || len(e.Attempts) != 1 || e.Attempts[0].Outcome != carillonv1.Outcome_OUTCOME_TIMED_OUT {
 		t.Fatalf("the execution is %v, %v", e, err)
 	}
@@ -114,11 +120,13 @@ func TestLogsStopAtTheQuotaWithoutFailingTheAttempt(t *testing.T) {
 	})
 	c := srv.Client()
 	_, err := c.CreateTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "default", MaxStoredBytes: 1}})
-	for used := uint64(0); err == nil && used == 0; time.Sleep(10 * time.Millisecond) {
+	testwait.Until(t, "the tenant's usage is measured", func() bool {
 		var tenant *carillonv1.Tenant
-		tenant, err = c.GetTenant(t.Context(), &carillonv1.GetTenantRequest{Name: "default"})
-		used = tenant.GetUsage().GetStoredBytes()
-	}
+		if err == nil {
+			tenant, err = c.GetTenant(t.Context(), &carillonv1.GetTenantRequest{Name: "default"})
+		}
+		return err != nil || tenant.GetUsage().GetStoredBytes() > 0
+	})
 	if close(isFull); err != nil {
 		t.Fatal(err)
 	}

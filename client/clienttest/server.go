@@ -18,12 +18,14 @@ package clienttest
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/node"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -33,10 +35,8 @@ import (
 var Epoch = time.Date(2026, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 const (
-	// startTimeout limits server startup, and callTimeout each call made by this
-	// package.
-	startTimeout = time.Minute
-	callTimeout  = time.Minute
+	// callTimeout limits each call made by this package.
+	callTimeout = time.Minute
 	// shards is small so that startup is fast, but more than one so that tests see the
 	// effects of sharding.
 	shards = 4
@@ -92,34 +92,18 @@ func Start(t testing.TB, opts ...Option) *Server {
 	if !o.real && o.at.IsZero() {
 		t.Fatal("clienttest: At was given the zero time; leave it out to begin at Epoch, or use RealClock")
 	}
-	ready := make(chan *node.Running, 1)
 	cfg := o.config()
-	cfg.Ready = func(running *node.Running) { ready <- running }
 	cfg.Logger = slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: o.level}))
-
-	ctx, stop := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- node.Run(ctx, cfg) }()
-	t.Cleanup(func() {
-		stop()
-		if err := <-ended; err != nil {
-			t.Errorf("clienttest: server ended: %v", err)
+	running := testnode.Start(t, func(ctx context.Context, ready func(*node.Running)) error {
+		cfg.Ready = ready
+		if err := node.Run(ctx, cfg); err != nil {
+			return fmt.Errorf("clienttest: %w", err)
 		}
-	})
-	late := time.NewTimer(startTimeout)
-	defer late.Stop()
-	select {
-	case running := <-ready:
-		s := &Server{Addr: running.Address, t: t, node: running, isVirtual: !o.real, queues: map[string]int{}}
-		s.client = s.NewClient()
-		return s
-	case err := <-ended:
-		ended <- nil
-		t.Fatalf("clienttest: start server: %v", err)
-	case <-late.C:
-		t.Fatalf("clienttest: the server is not ready after %s", startTimeout)
-	}
-	return nil
+		return nil
+	}).AwaitReady()
+	s := &Server{Addr: running.Address, t: t, node: running, isVirtual: !o.real, queues: map[string]int{}}
+	s.client = s.NewClient()
+	return s
 }
 
 // config returns the configuration of a small in-memory node.

@@ -18,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -151,11 +152,9 @@ func (f *fixture) expireClaims() {
 
 func (f *fixture) await(what string, done func() bool) {
 	f.Helper()
-	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			rows := f.rows("")
-			f.Fatalf("timed out waiting until %s; the outbox has %d rows: %+.200v", what, len(rows), rows[:min(5, len(rows))])
-		}
+	if !testwait.Within(time.Minute).Poll(done) {
+		rows := f.rows("")
+		f.Fatalf("timed out waiting until %s; the outbox has %d rows: %+.200v", what, len(rows), rows[:min(5, len(rows))])
 	}
 }
 

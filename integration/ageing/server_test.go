@@ -4,6 +4,7 @@ package ageing
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"testing"
@@ -13,6 +14,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -35,14 +38,10 @@ func startServer(t *testing.T) *server {
 	cfg.Listen, cfg.Shards, cfg.VirtualClock, cfg.DiskReserveBytes = "127.0.0.1:0", 2, s.now, 0
 	cfg.CacheBytes, cfg.MemTableBytes, cfg.RowCacheBytes = 1<<20, 1<<20, 1<<20 // small enough to fill during the warm-up
 	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
-	ready := make(chan *node.Running, 1)
-	cfg.Ready = func(r *node.Running) { ready <- r }
-	t.Cleanup(s.background(func(ctx context.Context) error { return node.Run(ctx, cfg) }))
-	select {
-	case s.node = <-ready:
-	case <-time.After(hangTimeout):
-		t.Fatal("the node did not become ready")
-	}
+	s.node = testnode.Start(t, func(ctx context.Context, ready func(*node.Running)) error {
+		cfg.Ready = ready
+		return node.Run(ctx, cfg)
+	}).AwaitReady()
 	s.api = s.connect()
 	t.Cleanup(func() { s.check(s.api.Close()) })
 	var err error
@@ -97,18 +96,17 @@ func (s *server) advance(d time.Duration) {
 
 func (s *server) awaitWorkers() {
 	s.t.Helper()
-	for deadline := time.Now().Add(hangTimeout); ; time.Sleep(2 * time.Millisecond) {
+	// A year has thousands of these waits, so they need short pauses.
+	testwait.Within(hangTimeout).Every(2*time.Millisecond).NoError(s.t, func() error {
 		work, err := s.node.Work(s.t.Context())
 		s.check(err)
 		idle := work.Settled && work.Leased == 0
 		for _, q := range work.Queues {
 			idle = idle && (q.Ready == 0 || q.Claims > 0)
 		}
-		if idle {
-			return
+		if !idle {
+			return fmt.Errorf("at %s the workers did not finish: %+v", s.now.Format(time.DateTime), work)
 		}
-		if time.Now().After(deadline) {
-			s.t.Fatalf("at %s the workers did not finish: %+v", s.now.Format(time.DateTime), work)
-		}
-	}
+		return nil
+	})
 }

@@ -21,7 +21,7 @@ import (
 // work runs a worker of the current Go SDK on a queue until each of the jobs has ended an attempt other than by a suspension.
 // It returns the result or the error of those attempts.
 func work(s *server, queue string, handler client.Handler, jobs ...string) map[string]string {
-	c, err := client.New(s.url, client.WithToken(s.token), client.WithWarningHandler(func(client.Warning) {}))
+	c, err := client.New(s.url(), client.WithToken(s.token), client.WithWarningHandler(func(client.Warning) {}))
 	if err != nil {
 		s.fail("%w", err)
 		return nil

@@ -141,7 +141,7 @@ func populateScheduleSet(s *server) {
 
 // syncSchedules declares the jobs of the fixture's schedule set, and reports whether that was applied.
 func syncSchedules(s *server, version int64, ids ...string) bool {
-	c, err := client.New(s.url, client.WithToken(s.token), client.WithWarningHandler(func(client.Warning) {}))
+	c, err := client.New(s.url(), client.WithToken(s.token), client.WithWarningHandler(func(client.Warning) {}))
 	if err != nil {
 		s.fail("%w", err)
 		return false

@@ -114,7 +114,7 @@ func (r *recorder) runConnector(ctx context.Context, dir string) error {
 }
 
 func (r *recorder) backUp(s *server, archive string, flags ...string) {
-	args := []string{"backup", "create", "--addr", s.url, "--token", r.Token, "--to", r.workDir(archive)}
+	args := []string{"backup", "create", "--addr", s.url(), "--token", r.Token, "--to", r.workDir(archive)}
 	if err := r.run(s.ctx, append(args, flags...)...); err != nil {
 		s.fail("%w", err)
 	}

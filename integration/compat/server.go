@@ -10,8 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -22,6 +20,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // waitLimit bounds every wait for a server. It is generous because only a failure reaches it.
@@ -37,10 +37,7 @@ type object = map[string]any
 type server struct {
 	ctx    context.Context
 	schema *protoregistry.Files
-	cmd    *exec.Cmd
-	log    bytes.Buffer  // may be read once exited is closed
-	exited chan struct{} // closed when the process has ended
-	url    string
+	node   *launch.Server
 	token  string // the bearer token, if any
 	err    error
 }
@@ -48,28 +45,18 @@ type server struct {
 // serve runs the binary on a data directory with a virtual clock, calls script, and ends the process with a signal. The cluster
 // must pass verification before and after the script.
 func (f *fixture) serve(ctx context.Context, dir, clock string, signal os.Signal, script func(*server), flags ...string) error {
-	s := &server{ctx: ctx, schema: f.schema, token: f.Token, exited: make(chan struct{})}
-	args := []string{"serve", "--data", dir, "--listen", "127.0.0.1:0", "--virtual-clock", clock}
-	s.cmd = exec.CommandContext(ctx, f.binary, append(args, flags...)...)
-	s.cmd.Stdout, s.cmd.Stderr = &s.log, &s.log
-	if err := s.cmd.Start(); err != nil {
+	node := &launch.Server{Binary: f.binary, Dir: dir, Addr: launch.AnyPort, Args: append([]string{"--virtual-clock", clock}, flags...)}
+	if err := node.Start(); err != nil {
 		return err
 	}
-	go func() {
-		_ = s.cmd.Wait() // stop reads the result from ProcessState.
-		close(s.exited)
-	}()
-	addressFile := filepath.Join(dir, "address")
-	s.await("the server is ready", func() bool {
-		address, _ := os.ReadFile(addressFile)
-		s.url = "http://" + strings.TrimSpace(string(address))
-		return len(address) > 0 && s.status("/readyz") == http.StatusOK
-	})
+	defer func() { _ = node.Kill() }() // in case script ends the test
+	s := &server{ctx: ctx, schema: f.schema, token: f.Token, node: node}
+	s.err = node.AwaitReady(ctx, waitLimit, http.DefaultClient, "http")
 	verify(s)
 	script(s)
 	verify(s)
 	// A killed server leaves its address behind. Whoever opens the directory next must not call that port.
-	return errors.Join(s.stop(signal), os.RemoveAll(addressFile))
+	return errors.Join(s.stop(signal), os.RemoveAll(node.AddressFile()))
 }
 
 func releasedSchema(image string) (*protoregistry.Files, error) {
@@ -89,23 +76,17 @@ func releasedSchema(image string) (*protoregistry.Files, error) {
 	return protodesc.NewFiles(&set)
 }
 
-// stop sends a signal, waits for the process to end, and returns the first failure together with the server's log.
+// stop kills the process or shuts it down, and returns the first failure together with the server's log.
 func (s *server) stop(signal os.Signal) error {
-	_ = s.cmd.Process.Signal(signal) // It may have ended already.
-	select {
-	case <-s.exited:
-	case <-time.After(waitLimit):
-		_ = s.cmd.Process.Kill()
-		<-s.exited
+	if signal == os.Kill {
+		_ = s.node.Kill() // It may have ended already.
+	} else if err := s.node.Stop(waitLimit); err != nil {
+		s.fail("the server ended with %v", err)
 	}
-	if signal != os.Kill && !s.cmd.ProcessState.Success() {
-		s.fail("the server ended with %v", s.cmd.ProcessState)
-	}
-	if s.err != nil {
-		return fmt.Errorf("%w\nserver log:\n%s", s.err, &s.log)
-	}
-	return nil
+	return s.node.Explain(s.err)
 }
+
+func (s *server) url() string { return "http://" + s.node.Addr }
 
 func (s *server) fail(format string, args ...any) {
 	if s.err == nil {
@@ -115,14 +96,14 @@ func (s *server) fail(format string, args ...any) {
 
 // await polls until done reports true.
 func (s *server) await(what string, done func() bool) {
-	for deadline := time.After(waitLimit); s.err == nil && !done(); {
-		select {
-		case <-s.exited:
-			s.fail("the server ended with %v before %s", s.cmd.ProcessState, what)
-		case <-deadline:
-			s.fail("timed out waiting until %s", what)
-		case <-time.After(20 * time.Millisecond):
+	err := s.node.Await(s.ctx, waitLimit, func(context.Context) error {
+		if s.err == nil && !done() {
+			return errors.New("timed out")
 		}
+		return nil
+	})
+	if err != nil {
+		s.fail("waiting until %s: %w", what, err)
 	}
 }
 
@@ -135,7 +116,7 @@ func (s *server) status(path string) int {
 func (s *server) send(method, path, body string) (int, []byte, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, waitLimit)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, s.url+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, s.url()+path, strings.NewReader(body))
 	if err != nil {
 		return 0, nil, err
 	}

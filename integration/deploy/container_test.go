@@ -24,7 +24,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 const (
@@ -226,16 +228,10 @@ func (e *engine) command(c container, args []string) *exec.Cmd {
 
 // start runs a container until the test ends, or until stop is called. The node must then exit cleanly on SIGTERM.
 func (e *engine) start(c container) (stop func()) {
-	var log bytes.Buffer
-	cmd := e.command(c, c.args)
-	cmd.Stdout, cmd.Stderr = &log, &log
-	check(e.t, cmd.Start())
+	p := must(launch.Start(e.command(c, c.args)))
 	stop = sync.OnceFunc(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // Wait reports an earlier exit
-		kill := time.AfterFunc(timeout, func() { _ = cmd.Process.Kill() })
-		defer kill.Stop()
-		if err := cmd.Wait(); err != nil || e.t.Failed() {
-			e.t.Errorf("%s ended with %v:\n%s", c.name, err, &log)
+		if err := p.Stop(timeout); err != nil || e.t.Failed() {
+			e.t.Errorf("%s ended with %v:\n%s", c.name, err, p.Log)
 		}
 	})
 	e.t.Cleanup(stop)
@@ -246,19 +242,8 @@ func (e *engine) start(c container) (stop func()) {
 func (e *engine) await(c container, path string, want int) {
 	e.t.Helper()
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	for deadline := time.Now().Add(timeout); ; time.Sleep(100 * time.Millisecond) {
-		res, err := client.Get("http://" + e.innerIP(c.host) + e.port + path)
-		if err == nil {
-			res.Body.Close()
-			if res.StatusCode == want {
-				return
-			}
-			err = errors.New(res.Status)
-		}
-		if time.Now().After(deadline) {
-			e.t.Fatalf("%s of %s: %v, want status %d", path, c.name, err, want)
-		}
-	}
+	probe := launch.Probe(client, "http://"+e.innerIP(c.host)+e.port+path, want)
+	testwait.Within(timeout).NoError(e.t, func() error { return probe(e.t.Context()) })
 }
 
 // client returns a command that calls a container from outside, over TLS.

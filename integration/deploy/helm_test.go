@@ -11,13 +11,15 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"filippo.io/age"
 	"go.yaml.in/yaml/v4"
+
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // object has the fields of the chart's Kubernetes objects that the tests read.
@@ -287,13 +289,7 @@ archive: {to: /var/lib/carillon-archive/prod, claimName: archive, retention: 48h
 		e.start(pod)
 	}
 	e.await(pods[0], "/readyz", http.StatusOK)
-	for deadline := time.Now().Add(timeout); ; time.Sleep(200 * time.Millisecond) {
-		if status := output(t, e.client(pods[0], "cluster", "status", "-o", "json")); strings.Contains(status, `"recoveryPoint"`) {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("there is no recovery point:\n%s", status)
-		}
-	}
+	e.awaitStatus(pods[0], regexp.MustCompile(`"recoveryPoint"`), "-o", "json")
 
 	e.secrets["archive.key"] = []byte(identity.String())
 	r = render(t, values+"replicas: 0\nrestore: {from: /var/lib/carillon-archive/prod, at: latest, keySecretName: archive-key}")
@@ -418,4 +414,15 @@ func TestOlderKubernetesGetsNothingThatItLacks(t *testing.T) {
 			t.Errorf("Kubernetes %s: the presence of the preStop delay and the policy should be %v", version, want)
 		}
 	}
+}
+
+// awaitStatus waits until the output of `cluster status` matches.
+func (e *engine) awaitStatus(c container, want *regexp.Regexp, flags ...string) {
+	e.t.Helper()
+	testwait.Within(timeout).NoError(e.t, func() error {
+		if status := output(e.t, e.client(c, append([]string{"cluster", "status"}, flags...)...)); !want.MatchString(status) {
+			return fmt.Errorf("the status does not match %s:\n%s", want, status)
+		}
+		return nil
+	})
 }

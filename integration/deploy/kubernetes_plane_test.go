@@ -17,9 +17,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // The addresses exist only in the test's own network namespace, which has no route to anything else.
@@ -66,15 +67,8 @@ func ip(commands ...string) error {
 	return nil
 }
 
-// eventually polls until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(timeout); !ok(); time.Sleep(pollEvery) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
+// eventually polls until a condition is true.
+var eventually = testwait.Within(timeout).Until
 
 // controlPlane is a real etcd, kube-apiserver and kube-controller-manager.
 type controlPlane struct {
@@ -115,16 +109,9 @@ current-context: test
 }
 
 func (c *controlPlane) start(t *testing.T, program, flags string) {
-	log := must(os.Create(filepath.Join(c.dir, program+".log")))
-	defer log.Close()
 	cmd := exec.Command(program, strings.Fields(flags)...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = c.dir, log, log
-	check(t, cmd.Start())
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // reports the signal
-		showLogOnFailure(t, log.Name())
-	})
+	cmd.Dir = c.dir
+	testserver.Start(t, cmd)
 }
 
 func showLogOnFailure(t *testing.T, path string) {

@@ -9,7 +9,8 @@ import (
 	"reflect"
 	"regexp"
 	"testing"
-	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 func TestASecondReleaseJoinsAsTheStandbyWithTheSameConnectors(t *testing.T) {
@@ -40,15 +41,7 @@ connectors:
 	e.start(pods[3])
 	want := regexp.MustCompile(`(?s)standby us, 1/1 shards.*notification/ops +carillon-\d +running.*outbox/shop +carillon-us-0 +failing` +
 		`.*relay/idle +carillon-0 +running.*relay/idle +carillon-us-0 +waiting`)
-	for deadline := time.Now().Add(timeout); ; time.Sleep(500 * time.Millisecond) {
-		status := output(t, e.client(pods[0], "cluster", "status"))
-		if want.MatchString(status) {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the status does not match %s:\n%s", want, status)
-		}
-	}
+	e.awaitStatus(pods[0], want)
 }
 
 func TestTheHomesEmptyPodsWaitForTheOtherRegion(t *testing.T) {
@@ -87,15 +80,14 @@ func TestTheHomesEmptyPodsWaitForTheOtherRegion(t *testing.T) {
 	run(home, "/healthz", http.StatusOK)
 	// The first pod would form a cluster once it has seen that the other two are empty.
 	want := regexp.MustCompile(`(is not in a cluster yet.*){2}` + e.outerIP(standby.host(0)) + e.port + " does not answer")
-	for deadline := time.Now().Add(timeout); ; time.Sleep(200 * time.Millisecond) {
+	var reasons []byte
+	testwait.Within(timeout).Poll(func() bool {
 		res := must(http.Get("http://" + e.innerIP(home.host(0)) + e.port + "/readyz"))
-		reasons := must(io.ReadAll(res.Body))
-		res.Body.Close()
-		if want.Match(reasons) {
-			return
-		}
-		if res.StatusCode == http.StatusOK || time.Now().After(deadline) {
-			t.Fatalf("the first pod does not wait for the standby: %s", reasons)
-		}
+		defer res.Body.Close()
+		reasons = must(io.ReadAll(res.Body))
+		return want.Match(reasons) || res.StatusCode == http.StatusOK
+	})
+	if !want.Match(reasons) {
+		t.Fatalf("the first pod does not wait for the standby: %s", reasons)
 	}
 }

@@ -3,6 +3,8 @@
 package examples
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,9 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 func TestMain(m *testing.M) {
@@ -25,36 +28,31 @@ func TestMain(m *testing.M) {
 // run is a process of examples/run.
 type run struct {
 	*testing.T
-	cmd                   *exec.Cmd
-	ended                 chan struct{}
+	process               *launch.Process
 	address, log, tempDir string
 }
 
 func start(t *testing.T, example string, environment ...string) *run {
-	r := &run{T: t, cmd: exec.Command("bash", "../../examples/run", example), ended: make(chan struct{}), log: filepath.Join(t.TempDir(), "log")}
+	r := &run{T: t, address: testserver.Addr(t), log: filepath.Join(t.TempDir(), "log")}
+	cmd := exec.Command("bash", "../../examples/run", example)
 	log, err := os.Create(r.log)
 	r.must(err)
 	defer log.Close()
-	r.address, err = freeport.Addr()
-	r.must(err)
 	r.tempDir, err = os.MkdirTemp("", "examples-") // under root, PostgreSQL's user cannot enter t.TempDir
 	r.must(err)
 	r.must(os.Chmod(r.tempDir, 0o711))
 	sdk, err := filepath.Abs("../../python/src")
 	r.must(err)
 	_, port, _ := strings.Cut(r.address, ":")
-	r.cmd.Env = append(os.Environ(), "DATABASE_URL=", "CARILLON_ADDR=", "SKIP_INSTALL=1", "PORT="+port, "TMPDIR="+r.tempDir,
+	cmd.Env = append(os.Environ(), "DATABASE_URL=", "CARILLON_ADDR=", "SKIP_INSTALL=1", "PORT="+port, "TMPDIR="+r.tempDir,
 		"PYTHONPATH="+sdk, "CARILLON_BINARY="+testbinary.Path(t))
-	r.cmd.Env = append(r.cmd.Env, environment...)
-	r.cmd.Stdout, r.cmd.Stderr, r.cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true}
-	r.must(r.cmd.Start())
-	go func() {
-		_ = r.cmd.Wait()
-		close(r.ended)
-	}()
+	cmd.Env = append(cmd.Env, environment...)
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Setpgid: true}
+	r.process, err = launch.Start(cmd)
+	r.must(err)
 	t.Cleanup(func() {
-		_ = r.cmd.Process.Signal(syscall.SIGTERM)
-		<-r.ended
+		_ = r.process.Cmd.Process.Signal(syscall.SIGTERM)
+		<-r.process.Exited
 		_ = os.RemoveAll(r.tempDir)
 		t.Log(r.output())
 	})
@@ -76,24 +74,21 @@ func (r *run) output() string {
 
 func (r *run) await(what string, done func() bool) {
 	r.Helper()
-	for timeout := time.After(5 * time.Minute); !done(); {
-		select {
-		case <-r.ended:
-			r.Fatalf("examples/run ended before %s", what)
-		case <-timeout:
-			r.Fatalf("timed out before %s", what)
-		case <-time.After(100 * time.Millisecond):
+	r.must(r.process.Await(r.Context(), 5*time.Minute, func(context.Context) error {
+		if !done() {
+			return fmt.Errorf("timed out before %s", what)
 		}
-	}
+		return nil
+	}))
 }
 
 // expectExit waits for the script, and checks that it has cleaned up.
 func (r *run) expectExit(code int) {
 	r.Helper()
-	<-r.ended
+	<-r.process.Exited
 	left, err := filepath.Glob(filepath.Join(r.tempDir, "carillon-example.*"))
 	r.must(err)
-	if got := r.cmd.ProcessState.ExitCode(); got != code || len(left) > 0 {
+	if got := r.process.Cmd.ProcessState.ExitCode(); got != code || len(left) > 0 {
 		r.Errorf("the exit code is %d, want %d; files left: %q", got, code, left)
 	}
 	if strings.Contains(r.output(), "ignored SIGTERM") {
@@ -104,7 +99,7 @@ func (r *run) expectExit(code int) {
 // interrupt does what Ctrl-C does.
 func (r *run) interrupt() {
 	r.Helper()
-	r.must(syscall.Kill(-r.cmd.Process.Pid, syscall.SIGINT))
+	r.must(syscall.Kill(-r.process.Cmd.Process.Pid, syscall.SIGINT))
 	r.expectExit(0)
 }
 

@@ -20,8 +20,9 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -50,12 +51,12 @@ type site struct {
 func eachSite(t *testing.T, test func(*site)) {
 	for _, scheme := range []string{"http", "https"} {
 		t.Run(scheme, func(t *testing.T) {
-			s := &site{T: t, binary: testbinary.Path(t), dir: t.TempDir(), token: rand.Text(), node: must(freeport.Addr())}
+			s := &site{T: t, binary: testbinary.Path(t), dir: t.TempDir(), token: rand.Text()}
 			ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
 			defer cancel()
 			s.ctx = ctx
 			s.cli("certs", "create", "--dir", s.dir, "--host", "127.0.0.1")
-			s.start(s.binary, "serve", "--listen", s.node, "--data", s.path("data"), "--shards", "2", "--admin-token-file", s.write("token", s.token))
+			s.node = testserver.Serve(t, "--shards", "2", "--admin-token-file", s.write("token", s.token)).Addr
 			s.url = s.startNginx(s.node, http.StatusOK)[scheme]
 			test(s)
 		})
@@ -64,18 +65,12 @@ func eachSite(t *testing.T, test func(*site)) {
 
 // startNginx waits until /readyz has the given status through a new nginx, and returns its URLs by scheme.
 func (s *site) startNginx(upstream string, status int) map[string]string {
-	plain, secure := must(freeport.Addr()), must(freeport.Addr())
-	exited := s.start("./run-nginx", s.dir, upstream, plain, secure)
-	for {
-		if res, err := http.Get("http://" + plain + "/readyz"); err == nil && res.Body.Close() == nil && res.StatusCode == status {
-			return map[string]string{"http": "http://" + plain, "https": "https://" + secure}
-		}
-		select {
-		case <-exited:
-			s.Fatal("nginx or the node did not start")
-		case <-time.After(25 * time.Millisecond):
-		}
+	plain, secure := testserver.Addr(s), testserver.Addr(s)
+	p := testserver.Start(s, exec.Command("./run-nginx", s.dir, upstream, plain, secure))
+	if err := p.Await(s.ctx, hangTimeout, launch.Probe(http.DefaultClient, "http://"+plain+"/readyz", status)); err != nil {
+		s.Fatal(err)
 	}
+	return map[string]string{"http": "http://" + plain, "https": "https://" + secure}
 }
 
 func (s *site) path(name string) string { return filepath.Join(s.dir, name) }
@@ -97,17 +92,6 @@ func (s *site) command(program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// start runs a program until the test ends.
-func (s *site) start(program string, args ...string) <-chan struct{} {
-	cmd, exited := s.command(program, args...), make(chan struct{})
-	go func() {
-		defer close(exited)
-		s.Logf("%s: %v", program, cmd.Run())
-	}()
-	s.Cleanup(func() { <-exited })
-	return exited
-}
-
 func (s *site) cli(args ...string) string {
 	s.Helper()
 	out, err := s.command(s.binary, args...).Output()
@@ -126,7 +110,7 @@ func (s *site) client(address string) *client.Client {
 
 func TestTheCLIWorksThroughNginx(t *testing.T) {
 	eachSite(t, func(s *site) {
-		s.start(s.binary, "work", "--queue", "echo", "--", "cat")
+		testserver.Start(s, s.command(s.binary, "work", "--queue", "echo", "--", "cat"))
 		if out := s.cli("jobs", "create", "--queue", "echo", "--payload", "hello", "--wait"); !strings.Contains(out, "hello") {
 			s.Errorf("the result: %s", out)
 		}
@@ -138,7 +122,7 @@ func TestTheCLIWorksThroughNginx(t *testing.T) {
 		s.cli("backup", "verify", "--from", s.path("backup"))
 		s.cli("cluster", "verify")
 
-		broken := s.startNginx(must(freeport.Addr()), http.StatusBadGateway)
+		broken := s.startNginx(testserver.Addr(s), http.StatusBadGateway)
 		scheme, _, _ := strings.Cut(s.url, ":")
 		s.cli("jobs", "list", "--addr", broken[scheme]+","+s.url)
 

@@ -20,6 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -60,7 +61,7 @@ func TestApplicationDrill(t *testing.T) {
 			d.awaitProgress()
 			stopFourth := current.start(current.procfile("worker"))
 			stopSecond()
-			servers["n0"].kill(t)
+			check(t, servers["n1"].Kill())
 			d.faultyJobs("after")
 			d.awaitProgress()
 			stopNewOrders()
@@ -97,7 +98,7 @@ func (d *drill) expect(id string, cents int) {
 
 // placeOrders starts a web server, and places up to 2,000 orders there, each until it is known to be stored.
 func (d *drill) placeOrders(v version, isUpgraded bool) (stop func()) {
-	address := freeAddress(d.t)
+	address := testserver.Addr(d.t)
 	_, port, err := net.SplitHostPort(address)
 	check(d.t, err)
 	stopWeb := v.start(v.procfile("web"), "PORT="+port)

@@ -151,10 +151,10 @@ func (v version) run(script string) {
 func (v version) start(script string, env ...string) (stop func()) {
 	cmd := v.command("exec " + script)
 	cmd.Env = append(cmd.Env, env...)
-	exited, _ := startCommand(v.t, cmd)
+	p, _ := startCommand(v.t, cmd)
 	return func() {
 		check(v.t, cmd.Process.Signal(syscall.SIGTERM))
-		await(v.t, script+" exits", func() bool { return isClosed(exited) })
+		await(v.t, script+" exits", p.HasExited)
 		if !cmd.ProcessState.Success() {
 			v.t.Errorf("%s ended with %s", script, cmd.ProcessState)
 		}

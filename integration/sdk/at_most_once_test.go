@@ -28,7 +28,7 @@ func atMostOnceAtACrash(s scene) {
 	s.create(client.Job{Queue: queue, AtMostOnce: true}, step{Name: "charge", Gate: string(newGate(s.t))})
 	worker := s.startWorker(1)
 	worker.awaitAttempt("charge", 1)
-	check(s.t, syscall.Kill(-worker.cmd.Process.Pid, syscall.SIGKILL))
+	check(s.t, syscall.Kill(-worker.Cmd.Process.Pid, syscall.SIGKILL))
 	await(s.t, "the lease expires", func() bool { // a lease process may outlive its worker for a moment
 		s.advance(time.Minute)
 		return s.execution("charge").GetState() != carillonv1.ExecutionState_EXECUTION_STATE_LEASED

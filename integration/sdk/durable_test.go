@@ -132,8 +132,8 @@ func killedAfterEveryStep(s scene) {
 	for i, current := range names {
 		worker := s.startWorker(1)
 		worker.awaitEvent(string(never), "waiting")
-		check(s.t, syscall.Kill(-worker.cmd.Process.Pid, syscall.SIGKILL))
-		<-worker.exited
+		check(s.t, syscall.Kill(-worker.Cmd.Process.Pid, syscall.SIGKILL))
+		<-worker.Exited
 		worker.expectCalls(current, fmt.Sprint("ran ", i+1))
 		for _, recorded := range names[:i] {
 			worker.expectCalls(recorded, "")

@@ -72,9 +72,9 @@ func stuckHandlers(s scene) {
 		s.advance(time.Second)
 		return s.execution("hung-job").GetAttempt() >= 2
 	})
-	await(s.t, "the worker exits", func() bool { return isClosed(worker.exited) })
-	if worker.cmd.ProcessState.ExitCode() <= 0 {
-		s.t.Errorf("the worker ended with %s", worker.cmd.ProcessState)
+	await(s.t, "the worker exits", worker.HasExited)
+	if worker.Cmd.ProcessState.ExitCode() <= 0 {
+		s.t.Errorf("the worker ended with %s", worker.Cmd.ProcessState)
 	}
 	worker.expectCalls("hung-job", "started 1, started 2")
 }

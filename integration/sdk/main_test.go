@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // hangTimeout limits every wait. It only guards against a hang.
@@ -56,14 +57,8 @@ func eachLanguage(t *testing.T, test func(*testing.T, language)) {
 	}
 }
 
-func await(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(hangTimeout); !condition(); time.Sleep(25 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
+// await has short pauses, because workers run on the real clock, and some scenarios must react within their grace periods.
+var await = testwait.Within(hangTimeout).Every(25 * time.Millisecond).Until
 
 func check(t *testing.T, err error) {
 	t.Helper()

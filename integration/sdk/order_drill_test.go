@@ -14,8 +14,10 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -57,7 +59,7 @@ func TestOrderDrill(t *testing.T) {
 type orderDrill struct {
 	observer
 	nodes    []string
-	servers  map[string]server
+	servers  map[string]*launch.Server
 	db       *sql.DB
 	bookings *bookingLog
 	// installed has both versions of each shop, and version is the deployed one: 1 or 2.
@@ -132,8 +134,8 @@ func (d *orderDrill) suspensions() map[string]int {
 
 func (d *orderDrill) killWorkers(resume func()) {
 	for _, w := range d.workers {
-		w.kill(d.t)
-		d.killed = append(d.killed, w.cmd.Process.Pid)
+		check(d.t, w.Kill())
+		d.killed = append(d.killed, w.Cmd.Process.Pid)
 	}
 	resume()
 	d.startWorkers()
@@ -150,14 +152,10 @@ func (d *orderDrill) failedWithItsWorker(a *carillonv1.Attempt) bool {
 func (d *orderDrill) killLeader(resume func()) {
 	latest := orderID(d.placed - 1)
 	name := d.leaderOf(latest)
-	d.servers[name].kill(d.t)
+	check(d.t, d.servers[name].Kill())
 	resume()
 	await(d.t, "another node leads", func() bool { return d.leaderOf(latest) != name })
-	args := d.servers[name].cmd.Args
-	cmd := exec.Command(args[0], args[1:]...)
-	exited, _ := startCommand(d.t, cmd)
-	d.servers[name] = server{cmd, exited}
-	awaitReady(d.t, args[slices.Index(args, "--listen")+1], exited)
+	testserver.Run(d.t, d.servers[name])
 }
 
 // split repeats the command, because a cluster refuses it while a replica catches up.

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // orderShops are the examples that have the task "fulfil". The drill wraps their function book, so that it posts a booking to
@@ -117,7 +119,7 @@ func (l *bookingLog) of(e effect) []booking {
 
 // shopWorker is the worker process of one of orderShops.
 type shopWorker struct {
-	server
+	*launch.Process
 	// paused counts its durable steps that bookingLog.pause has stopped.
 	paused atomic.Int32
 }
@@ -146,17 +148,17 @@ func (l *bookingLog) startWorker(v version, shop string, number int, react func(
 		}
 	}))
 	v.t.Cleanup(hook.Close)
-	w.cmd = v.command("exec " + v.procfile("worker"))
-	w.cmd.Env = append(w.cmd.Env, "DRILL_URL="+hook.URL, "no_proxy=127.0.0.1")
-	w.exited, _ = startCommand(v.t, w.cmd)
+	cmd := v.command("exec " + v.procfile("worker"))
+	cmd.Env = append(cmd.Env, "DRILL_URL="+hook.URL, "no_proxy=127.0.0.1")
+	w.Process, _ = startCommand(v.t, cmd)
 	return w
 }
 
-func (w *shopWorker) terminate(t *testing.T) { check(t, w.cmd.Process.Signal(syscall.SIGTERM)) }
+func (w *shopWorker) terminate(t *testing.T) { check(t, w.Cmd.Process.Signal(syscall.SIGTERM)) }
 
 func (w *shopWorker) awaitSuccess(t *testing.T) {
-	await(t, "a worker exits", func() bool { return isClosed(w.exited) })
-	if !w.cmd.ProcessState.Success() {
-		t.Errorf("%s ended with %s", w.cmd, w.cmd.ProcessState)
+	await(t, "a worker exits", w.HasExited)
+	if !w.Cmd.ProcessState.Success() {
+		t.Errorf("%s ended with %s", w.Cmd, w.Cmd.ProcessState)
 	}
 }

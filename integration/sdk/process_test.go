@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // An SDK's program takes the servers from CARILLON_ADDR, prints one event per line, and has three commands:
@@ -67,9 +69,8 @@ func (g gate) open(t *testing.T) { check(t, os.WriteFile(string(g), nil, 0o600))
 
 // process is a running program of an SDK. It is killed when the test ends.
 type process struct {
-	t      *testing.T
-	cmd    *exec.Cmd
-	exited chan struct{}
+	t *testing.T
+	*launch.Process
 	stderr func() string
 
 	mu      sync.Mutex
@@ -85,16 +86,16 @@ func (l language) start(t *testing.T, address string, steps []step, args ...stri
 	t.Helper()
 	input, err := json.Marshal(steps)
 	check(t, err)
-	p := &process{t: t, cmd: exec.Command(l.command[0], slices.Concat(l.command[1:], args)...)}
-	p.cmd.Env = append(os.Environ(), "CARILLON_ADDR="+address, "CARILLON_TOKEN=", "PYTHONPATH=../../python/src")
-	p.cmd.Stdin, p.cmd.Stdout = bytes.NewReader(input), p
-	p.exited, p.stderr = startCommand(t, p.cmd)
+	p, cmd := &process{t: t}, exec.Command(l.command[0], slices.Concat(l.command[1:], args)...)
+	cmd.Env = append(os.Environ(), "CARILLON_ADDR="+address, "CARILLON_TOKEN=", "PYTHONPATH=../../python/src")
+	cmd.Stdin, cmd.Stdout = bytes.NewReader(input), p
+	p.Process, p.stderr = startCommand(t, cmd)
 	return p
 }
 
-// startCommand runs a command in a process group of its own until the test ends, and logs its standard error if the test fails. The
-// returned channel is closed when the command has exited.
-func startCommand(t *testing.T, cmd *exec.Cmd) (exited chan struct{}, stderr func() string) {
+// startCommand runs a command in a process group of its own until the test ends, and logs its standard error if the test fails.
+// That goes to a file. With a pipe, the command would not count as exited until the processes that it left behind had exited too.
+func startCommand(t *testing.T, cmd *exec.Cmd) (p *launch.Process, stderr func() string) {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
 	check(t, err)
@@ -104,23 +105,24 @@ func startCommand(t *testing.T, cmd *exec.Cmd) (exited chan struct{}, stderr fun
 		check(t, err)
 		return string(text)
 	}
+	if cmd.Stdout == nil {
+		cmd.Stdout = log
+	}
 	cmd.Stderr, cmd.WaitDelay = log, hangTimeout
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	check(t, cmd.Start())
-	exited = make(chan struct{})
-	go func() {
-		defer close(exited)
-		_ = cmd.Wait() // cmd.ProcessState has the outcome
-	}()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	launch.KillWithParent(cmd)
+	p, err = launch.Start(cmd)
+	check(t, err)
 	t.Cleanup(func() {
-		if !isClosed(exited) {
+		if !p.HasExited() {
 			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		}
-		if <-exited; t.Failed() {
+		<-p.Exited
+		if t.Failed() {
 			t.Logf("%s:\n%s", cmd, stderr())
 		}
 	})
-	return exited, stderr
+	return p, stderr
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -171,13 +173,13 @@ func (p *process) awaitMatch(name, what string, matches func(event) bool) (found
 	p.t.Helper()
 	await(p.t, fmt.Sprintf("the program reports %s for %s", what, name), func() bool {
 		p.t.Helper()
-		exited, events := isClosed(p.exited), p.eventsOf(name)
+		exited, events := p.HasExited(), p.eventsOf(name)
 		if i := slices.IndexFunc(events, matches); i >= 0 {
 			found = events[i]
 			return true
 		}
 		if exited {
-			p.t.Fatalf("the program ended (%s) without reporting %s for %s", p.cmd.ProcessState, what, name)
+			p.t.Fatalf("the program ended (%s) without reporting %s for %s", p.Cmd.ProcessState, what, name)
 		}
 		return false
 	})
@@ -192,7 +194,7 @@ func (p *process) awaitLog(texts ...string) {
 	}
 }
 
-func (p *process) terminate() { check(p.t, p.cmd.Process.Signal(syscall.SIGTERM)) }
+func (p *process) terminate() { check(p.t, p.Cmd.Process.Signal(syscall.SIGTERM)) }
 
 // stop shuts a worker down. Its events are complete afterwards.
 func (p *process) stop() {
@@ -204,11 +206,11 @@ func (p *process) stop() {
 // awaitExit checks that the program exits successfully, and leaves no process behind.
 func (p *process) awaitExit() {
 	p.t.Helper()
-	await(p.t, "the program exits", func() bool { return isClosed(p.exited) })
-	if !p.cmd.ProcessState.Success() {
-		p.t.Fatalf("the program ended with %s", p.cmd.ProcessState)
+	await(p.t, "the program exits", p.HasExited)
+	if !p.Cmd.ProcessState.Success() {
+		p.t.Fatalf("the program ended with %s", p.Cmd.ProcessState)
 	}
-	if err := syscall.Kill(-p.cmd.Process.Pid, syscall.SIGKILL); !errors.Is(err, syscall.ESRCH) {
+	if err := syscall.Kill(-p.Cmd.Process.Pid, syscall.SIGKILL); !errors.Is(err, syscall.ESRCH) {
 		p.t.Error("the program left a process behind")
 	}
 }

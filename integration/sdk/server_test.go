@@ -6,10 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -18,67 +14,23 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/launch"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// server is the process of a node, or of an example's worker.
-type server struct {
-	cmd    *exec.Cmd
-	exited chan struct{}
-}
-
-func (s server) kill(t *testing.T) {
-	check(t, s.cmd.Process.Kill())
-	<-s.exited
-}
-
 // startNode starts a single node with a virtual clock, and returns its address.
 func startNode(t *testing.T) string {
-	address := freeAddress(t)
-	awaitReady(t, address, serve(t, address, "--virtual-clock", "2026-01-01T00:00:00Z").exited)
-	return address
+	return testserver.Serve(t, "--shards", "2", "--virtual-clock", "2026-01-01T00:00:00Z").Addr
 }
 
-// startCluster starts three nodes with a real clock, and returns their addresses, and their processes by node name.
-func startCluster(t *testing.T) ([]string, map[string]server) {
-	secret := filepath.Join(t.TempDir(), "secret")
-	check(t, os.WriteFile(secret, []byte("a secret of the tests of this package"), 0o600))
-	addresses := []string{freeAddress(t), freeAddress(t), freeAddress(t)}
-	peers := fmt.Sprintf("n0=%s,n1=%s,n2=%s", addresses[0], addresses[1], addresses[2])
-	servers := map[string]server{}
-	for i, address := range addresses {
-		name := fmt.Sprint("n", i)
-		servers[name] = serve(t, address, "--name", name, "--peers", peers, "--cluster-secret-file", secret)
-	}
-	for i, address := range addresses {
-		awaitReady(t, address, servers[fmt.Sprint("n", i)].exited)
+// startCluster starts three nodes with a real clock, and returns their addresses, and the nodes by name.
+func startCluster(t *testing.T) (addresses []string, servers map[string]*launch.Server) {
+	servers = map[string]*launch.Server{}
+	for i, s := range testserver.ServeCluster(t, 3, "--shards", "2") {
+		addresses, servers[fmt.Sprint("n", i+1)] = append(addresses, s.Addr), s
 	}
 	return addresses, servers
-}
-
-func freeAddress(t *testing.T) string {
-	address, err := freeport.Addr()
-	check(t, err)
-	return address
-}
-
-func serve(t *testing.T, address string, args ...string) server {
-	args = append([]string{"serve", "--listen", address, "--data", t.TempDir(), "--shards", "2"}, args...)
-	cmd := exec.Command(testbinary.Path(t), args...)
-	exited, _ := startCommand(t, cmd)
-	return server{cmd, exited}
-}
-
-func awaitReady(t *testing.T, address string, exited <-chan struct{}) {
-	await(t, "the node is ready", func() bool {
-		if isClosed(exited) {
-			t.Fatal("the node did not start")
-		}
-		res, err := http.Get("http://" + address + "/readyz")
-		return err == nil && res.Body.Close() == nil && res.StatusCode == http.StatusOK
-	})
 }
 
 // observer is the test's own connection to the servers, which bypasses the proxy.

@@ -85,7 +85,7 @@ func TestANightlyWorkflowSurvivesALeadersDeathAndResumesAfterARequeue(t *testing
 		charger.awaitEvent(accountName(i), "started")
 	}
 	o.expectSteps(run, "RUNNING: list SUCCEEDED 1/1, charge RUNNING 4/20, report PENDING 0/0")
-	servers[o.leaderOf("nightly")].kill(t)
+	check(t, servers[o.leaderOf("nightly")].Kill())
 	proceed.open(t)
 
 	for i := range accounts {

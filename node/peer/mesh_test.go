@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/server/mesh"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // meshNode is a Mesh and a Mux on a real port. Its bulk connections echo, and it cannot dial the addresses in blocked.
@@ -41,19 +42,10 @@ func startMeshNode(t *testing.T, store string) *meshNode {
 	return n
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
 // echoFrom opens a bulk connection as soon as there is a path.
 func (n *meshNode) echoFrom(t *testing.T, other *meshNode) (conn net.Conn) {
 	t.Helper()
-	eventually(t, "a connection", func() bool {
+	testwait.Within(patience).Until(t, "a connection exists", func() bool {
 		var err error
 		conn, err = n.creds.DialBulk(t.Context(), other.addr)
 		return err == nil

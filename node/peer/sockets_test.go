@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"golang.org/x/sync/errgroup"
 )
@@ -192,9 +193,10 @@ func TestNodesOfOtherSecretsDoNotConnect(t *testing.T) {
 		t.Error(got)
 	}
 	p := a.Peers()[0]
-	for deadline := time.Now().Add(patience); !strings.Contains(p.Problem, "certificate") && time.Now().Before(deadline); p = a.Peers()[0] {
-		time.Sleep(10 * time.Millisecond)
-	}
+	testwait.Within(patience).Poll(func() bool {
+		p = a.Peers()[0]
+		return strings.Contains(p.Problem, "certificate")
+	})
 	if p.Connected || !p.LastHeard.IsZero() || !strings.Contains(p.Problem, "certificate") {
 		t.Errorf("peer is %+v", p)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/sqljobs/pgxjobs"
 	"github.com/carillon-scheduler/carillon/internal/base/dburl"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testdb"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -60,12 +61,7 @@ func relayAll(t *testing.T, relayPool, pool *pgxpool.Pool, server *clienttest.Se
 			t.Error(err)
 		}
 	})
-	for deadline := time.Now().Add(time.Minute); count(t, pool, "carillon_outbox") > 0; {
-		if time.Now().After(deadline) {
-			t.Fatal("the rows were not relayed")
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
+	testwait.Within(time.Minute).Until(t, "the rows are relayed", func() bool { return count(t, pool, "carillon_outbox") == 0 })
 }
 
 func TestOnlyCommittedJobsAreRelayed(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // moveAll restarts all nodes at the given addresses, and returns when they have recorded them.
@@ -66,7 +67,7 @@ func TestAllMembersMoveAtOnce(t *testing.T) {
 	nodes := []*node{newNode(t, "n1", "11111111-a"), newNode(t, "n2", "22222222-a"), newNode(t, "n3", "33333333-a")}
 	formCluster(t, nodes...)
 	nodes[0].put("/before", "1")
-	moveAll(t, nodes, freeAddr(t), freeAddr(t), freeAddr(t))
+	moveAll(t, nodes, testserver.Addr(t), testserver.Addr(t), testserver.Addr(t))
 	nodes[1].put("/between", "2")
 	// Now each takes the address of another one, and their logs hold addresses that are out of date.
 	moveAll(t, nodes, nodes[1].addr, nodes[2].addr, nodes[0].addr)
@@ -88,7 +89,7 @@ func TestAMemberThatMovedFarBehindGetsItsSnapshot(t *testing.T) {
 		})
 	}
 	must(t, writers.Wait())
-	moved.addr = freeAddr(t)
+	moved.addr = testserver.Addr(t)
 	moved.open("")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -23,9 +23,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 )
 
 // testTLS makes the certificates of a cluster, once for all tests.
@@ -94,16 +95,9 @@ type node struct {
 func newNode(t *testing.T, name, store string) *node {
 	t.Helper()
 	testtier.Slow(t)
-	n := &node{t: t, name: name, store: store, dir: t.TempDir(), addr: freeAddr(t)}
+	n := &node{t: t, name: name, store: store, dir: t.TempDir(), addr: testserver.Addr(t)}
 	t.Cleanup(n.halt)
 	return n
-}
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	addr, err := freeport.Addr()
-	must(t, err)
-	return addr
 }
 
 func (n *node) url() string { return "https://" + n.addr }
@@ -177,17 +171,11 @@ func (n *node) join(by *node) {
 // retried calls again after errors that say so, as a node does, for a minute at most.
 func retried(t *testing.T, call func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	err := call()
-	for errors.Is(err, control.ErrBusy) || errors.Is(err, control.ErrUnavailable) {
-		select {
-		case <-ctx.Done():
-			t.Fatal(err)
-		case <-time.After(100 * time.Millisecond):
-			err = call()
-		}
-	}
+	var err error
+	testwait.Within(time.Minute).Poll(func() bool {
+		err = call()
+		return !errors.Is(err, control.ErrBusy) && !errors.Is(err, control.ErrUnavailable)
+	})
 	must(t, err)
 }
 

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -109,7 +110,7 @@ func clusterOf(server *Server, open func(t *testing.T) control.FullPlane) cluste
 		},
 		stall: func(t *testing.T) {
 			// A majority of two voters needs the second one, which never starts.
-			_, err := server.Client().MemberAdd(t.Context(), []string{"https://" + freeAddr(t)})
+			_, err := server.Client().MemberAdd(t.Context(), []string{"https://" + testserver.Addr(t)})
 			must(t, err)
 		},
 		fill: func(t *testing.T) {

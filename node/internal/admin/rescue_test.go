@@ -22,6 +22,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -146,29 +147,17 @@ func wantAcceptsJobs(t *testing.T, path string) {
 	cfg.Name, cfg.DataDir, cfg.Listen, cfg.Shards = "n3", path, "127.0.0.1:0", 4
 	cfg.CacheBytes, cfg.MemTableBytes = 8<<20, 4<<20
 	cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	ready, ended := make(chan string, 1), make(chan error, 1)
-	cfg.Ready = func(r *node.Running) { ready <- r.Address }
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		ended <- node.Run(ctx, cfg)
-		close(ended)
-	}()
-	defer func() {
-		cancel()
-		ok(t, <-ended)
-	}()
-	select {
-	case addr := <-ready:
-		res, err := http.Post("http://"+addr+"/v1/jobs", "application/json", strings.NewReader(`{"id": "a", "schedule": {"delay": "3600s"}}`))
-		ok(t, err)
-		ok(t, res.Body.Close())
-		if res.StatusCode != http.StatusOK {
-			t.Errorf("creating a job: %s", res.Status)
-		}
-	case err := <-ended:
-		t.Fatalf("the node ended: %v", err)
-	case <-time.After(30 * time.Second):
-		t.Fatal("the node is not ready")
+	n := testnode.Start(t, func(ctx context.Context, ready func(*node.Running)) error {
+		cfg.Ready = ready
+		return node.Run(ctx, cfg)
+	})
+	defer n.Stop()
+	job := strings.NewReader(`{"id": "a", "schedule": {"delay": "3600s"}}`)
+	res, err := http.Post("http://"+n.AwaitReady().Address+"/v1/jobs", "application/json", job)
+	ok(t, err)
+	ok(t, res.Body.Close())
+	if res.StatusCode != http.StatusOK {
+		t.Errorf("creating a job: %s", res.Status)
 	}
 }
 

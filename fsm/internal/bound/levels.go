@@ -163,5 +163,8 @@ const FiguresLevel = 5
 // execution remembers its failed step and how far its handler had come.
 const StepOutcomeLevel = 5
 
+// ShortLogLevel is the level from which an execution's first log lines are stored in its own row, if they are few.
+const ShortLogLevel = 5
+
 // GraceLevel is the level from which an overdue lease gets one grace period, which further outages only suspend.
 const GraceLevel = 5

@@ -155,6 +155,8 @@ const (
 	// heartbeat or completion.
 	MaxLogLineBytes  = 4 << 10
 	MaxLogBatchBytes = 96 << 10
+	// ShortLogBytes limits the encoded lines that are stored in their execution's row.
+	ShortLogBytes = 1 << 10
 	// A page of an attempt's log takes lines until it has LogPageBytes. The first LogHeadPages and the
 	// last LogTailPages are kept. The last may be almost empty, so that is at least 16 and 48 KiB.
 	LogPageBytes = 8 << 10

@@ -230,6 +230,10 @@ func (rn *Runner) removeOfTenant(tenant string, row rows.Row) bool {
 		rn.DeadLetters.Remove(row.Key, e, nil)
 		return true
 	}
+	if row.Key[0] == keys.KindLeased && e.ShortLog != nil { // the lease outlives the task, but its log must not
+		e.ShortLog, e.HasLogs = nil, false
+		rn.Executions.PutLease(e)
+	}
 	rn.Executions.Cancel(row.Key, e, "")
 	return true
 }

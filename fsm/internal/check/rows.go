@@ -487,7 +487,7 @@ func (c *checker) live(key []byte, e *storagev1.Execution) {
 	c.inSequence(key, e)
 	c.inWorkflow(key, e)
 	c.inJournals(key, e)
-	if e.HasLogs {
+	if rows.HasLogIndex(e) {
 		c.liveLogs[keys.IdentityHash(new(keys.IdentityOf(e)))] = struct{}{}
 	}
 	if e.Blocks {

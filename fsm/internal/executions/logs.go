@@ -14,7 +14,9 @@ import (
 
 // Logs stores the log lines of attempts.
 //
-// An execution with logs has an index row, followed by the pages of each delivery. New lines are appended to
+// Most executions that log send a few lines once, with their completion. Those stay in the execution's row, which is written anyway.
+//
+// An execution with more has an index row, followed by the pages of each delivery. New lines are appended to
 // the last page. A full page starts the next one, which replaces the oldest page after the head:
 //
 //	pages 0 1 . . 4 5 6 7 8 9 10     lines on pages 2 and 3 are gone
@@ -32,7 +34,7 @@ func (l *Logs) accepts(lines []*storagev1.LogLine) bool {
 		return false
 	}
 	isTooLong := func(line *storagev1.LogLine) bool { return len(line.GetText()) > bound.MaxLogLineBytes }
-	return !slices.ContainsFunc(lines, isTooLong) && (&storagev1.LogPage{Lines: lines}).SizeVT() <= bound.MaxLogBatchBytes
+	return !slices.ContainsFunc(lines, isTooLong) && encodedSize(lines) <= bound.MaxLogBatchBytes
 }
 
 // addLive stores lines of e's current lease. The caller writes e afterwards.
@@ -48,18 +50,38 @@ func (l *Logs) addLate(key []byte, e *storagev1.Execution, fencing uint64, lines
 	if i < 0 || !l.accepts(lines) {
 		return
 	}
-	hadLogs := e.HasLogs
+	hadIndex := rows.HasLogIndex(e)
 	l.add(e, &storagev1.AttemptLog{Fencing: fencing, Attempt: e.Attempts[i].Number}, lines)
 	if key[0] == keys.KindEnded {
 		l.ExpireAt(e, keys.BucketEnd(keys.MustEnded(key).Bucket))
 	}
-	if !hadLogs {
+	if !hadIndex {
 		l.Tx.RewriteExecution(key, e)
 	}
 }
 
 // add appends lines to the log of a delivery, which begins as empty describes it.
 func (l *Logs) add(e *storagev1.Execution, empty *storagev1.AttemptLog, lines []*storagev1.LogLine) {
+	if !e.HasLogs && l.Tx.Meta.Level >= bound.ShortLogLevel && encodedSize(lines) <= bound.ShortLogBytes {
+		for _, line := range lines {
+			if line.GetNumber() > empty.LastLine {
+				empty.Lines, empty.LastLine = append(empty.Lines, line), line.Number
+			}
+		}
+		e.ShortLog, e.HasLogs = empty, true
+		return
+	}
+	if short := e.ShortLog; short != nil {
+		e.ShortLog, e.HasLogs = nil, false
+		l.addToPages(e, &storagev1.AttemptLog{Fencing: short.Fencing, Attempt: short.Attempt}, short.Lines)
+	}
+	l.addToPages(e, empty, lines)
+}
+
+func encodedSize(lines []*storagev1.LogLine) int { return (&storagev1.LogPage{Lines: lines}).SizeVT() }
+
+// addToPages is add for an execution without a short log.
+func (l *Logs) addToPages(e *storagev1.Execution, empty *storagev1.AttemptLog, lines []*storagev1.LogLine) {
 	id := keys.IdentityOf(e)
 	key, index := keys.LogIndex(&id), &storagev1.LogIndex{}
 	if e.HasLogs {
@@ -107,9 +129,9 @@ func (l *Logs) appendLines(index []byte, log *storagev1.AttemptLog, lines []*sto
 	}
 }
 
-// ExpireAt schedules the removal of e's logs, if it has any.
+// ExpireAt schedules the removal of e's log rows, if it has any.
 func (l *Logs) ExpireAt(e *storagev1.Execution, atMS int64) {
-	if !e.HasLogs {
+	if !rows.HasLogIndex(e) {
 		return
 	}
 	id := keys.IdentityOf(e)

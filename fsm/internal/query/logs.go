@@ -1,18 +1,27 @@
 package query
 
 import (
+	"slices"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 func ReadLogIndex(r rows.Reader, id keys.Identity) *storagev1.LogIndex {
+	e, _, _ := Find(r, id.String())
+	if short := e.GetShortLog(); short != nil {
+		return &storagev1.LogIndex{Attempts: []*storagev1.AttemptLog{short}}
+	}
 	return rows.Get[storagev1.LogIndex](r, keys.LogIndex(&id))
 }
 
 func ReadLogLines(r rows.Reader, id keys.Identity, log *storagev1.AttemptLog, after uint64) (lines []*storagev1.LogLine) {
 	if log.LastLine <= after {
 		return nil
+	}
+	if log.Lines != nil {
+		return slices.DeleteFunc(slices.Clone(log.Lines), func(line *storagev1.LogLine) bool { return line.Number <= after })
 	}
 	index := keys.LogIndex(&id)
 	r.Scan(keys.LogPage(index, log.Fencing, 0), keys.LogPage(index, log.Fencing, log.LastPage+1), func(key, value []byte) bool {

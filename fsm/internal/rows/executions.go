@@ -122,3 +122,6 @@ func ExecutionIn(key, value []byte) *storagev1.Execution {
 func JobTemplate(e *storagev1.Execution) *storagev1.Template {
 	return cmp.Or(e.GetUpdatedTemplate(), e.GetTemplate())
 }
+
+// HasLogIndex reports whether e has logs in rows of their own.
+func HasLogIndex(e *storagev1.Execution) bool { return e.HasLogs && e.ShortLog == nil }

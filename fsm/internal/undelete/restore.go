@@ -210,6 +210,10 @@ func (rs *Restorer) resume(j *storagev1.Job, e *storagev1.Execution) {
 
 // putLogs keeps the logs that the shard has for e from expiring, or else stores the saved ones.
 func (rs *Restorer) putLogs(e *storagev1.Execution, saved *storagev1.SavedExecution) {
+	if e.ShortLog != nil && e.State != waiting {
+		return
+	}
+	e.ShortLog = nil
 	key := keys.LogIndex(new(keys.IdentityOf(e)))
 	stored := rows.Get[storagev1.LogIndex](rs.Tx, key)
 	index := cmp.Or(stored, saved.LogIndex)

@@ -219,6 +219,12 @@ func (sv *saver) withRecords(e *storagev1.Execution) *storagev1.SavedExecution {
 	e.ReadyKeyHasOffset = false // that depends on the level of the shard that restores it
 	x := &storagev1.SavedExecution{Execution: e}
 	sv.readJournal(x)
+	if log := e.ShortLog; log != nil { // it is saved as a page, which a shard of any level can restore
+		x.LogPages = []*storagev1.SavedLogPage{{Fencing: log.Fencing, Page: &storagev1.LogPage{Lines: log.Lines}}}
+		e.ShortLog, log.Lines = nil, nil
+		x.LogIndex = &storagev1.LogIndex{Attempts: []*storagev1.AttemptLog{log}}
+		return x
+	}
 	if !e.HasLogs {
 		return x
 	}

@@ -118,7 +118,8 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 		e.Cleanup != nil && v.meta.Level >= bound.CleanupTimeoutLevel && !isValidCleanup(e),
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,
-		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs:
+		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs,
+		e.ShortLog != nil:
 		return false
 	}
 	v.seen[id] = true

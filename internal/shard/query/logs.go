@@ -32,6 +32,9 @@ func GetLogs(ctx context.Context, s shard.Source, id fsm.Identity, attempt uint3
 		if err != nil {
 			return Logs{}, err
 		}
+		if !found.Row.HasLogs {
+			return Logs{Execution: found.Row}, nil
+		}
 		index := fsm.ReadLogIndex(r, id)
 		logs := Logs{Execution: found.Row, AttemptsOmitted: index.GetAttemptsOmitted()}
 		for _, log := range index.GetAttempts() {

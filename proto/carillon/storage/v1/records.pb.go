@@ -2924,7 +2924,7 @@ type Execution struct {
 	Restored bool `protobuf:"varint,45,opt,name=restored,proto3" json:"restored,omitempty"`
 	// Level 3. The job that took the place of this cancelled execution, because it has the same debounce key.
 	ReplacedBy string `protobuf:"bytes,46,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
-	// Level 3. Set once the execution has a LogIndex.
+	// Level 3. Set once the execution has a LogIndex or a short_log.
 	HasLogs bool `protobuf:"varint,50,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
 	// Level 3. Set while leased, if attempt_deadline_ms does not limit the lease because the worker will report the timeout.
 	WorkerEnforcesTimeout bool `protobuf:"varint,58,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
@@ -2966,7 +2966,9 @@ type Execution struct {
 	FailedStep string `protobuf:"bytes,86,opt,name=failed_step,json=failedStep,proto3" json:"failed_step,omitempty"`
 	// Level 5. Set while the lease is past its deadline and lasts only because of an outage: when that outage ended, minus the shard's
 	// downtime_ms at that time. Later outages thus postpone the end of the lease only by their length.
-	GraceStartMs  int64 `protobuf:"varint,95,opt,name=grace_start_ms,json=graceStartMs,proto3" json:"grace_start_ms,omitempty"`
+	GraceStartMs int64 `protobuf:"varint,95,opt,name=grace_start_ms,json=graceStartMs,proto3" json:"grace_start_ms,omitempty"`
+	// Level 5. The execution's only log, with its lines, while that consists of one small report. The execution has no LogIndex then.
+	ShortLog      *AttemptLog `protobuf:"bytes,96,opt,name=short_log,json=shortLog,proto3" json:"short_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3421,6 +3423,13 @@ func (x *Execution) GetGraceStartMs() int64 {
 	return 0
 }
 
+func (x *Execution) GetShortLog() *AttemptLog {
+	if x != nil {
+		return x.ShortLog
+	}
+	return nil
+}
+
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
 type LogIndex struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3493,7 +3502,9 @@ type AttemptLog struct {
 	// The number of the last line.
 	LastLine uint64 `protobuf:"varint,3,opt,name=last_line,json=lastLine,proto3" json:"last_line,omitempty"`
 	// The number of the page that has it, from 0.
-	LastPage      uint64 `protobuf:"varint,4,opt,name=last_page,json=lastPage,proto3" json:"last_page,omitempty"`
+	LastPage uint64 `protobuf:"varint,4,opt,name=last_page,json=lastPage,proto3" json:"last_page,omitempty"`
+	// Level 5. The lines of an Execution.short_log. Any other log has its lines in pages.
+	Lines         []*LogLine `protobuf:"bytes,5,rep,name=lines,proto3" json:"lines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3554,6 +3565,13 @@ func (x *AttemptLog) GetLastPage() uint64 {
 		return x.LastPage
 	}
 	return 0
+}
+
+func (x *AttemptLog) GetLines() []*LogLine {
+	if x != nil {
+		return x.Lines
+	}
+	return nil
 }
 
 // LogPage holds lines in the order of their numbers. It has no other field, so appending one encoded page to another joins them.
@@ -7886,7 +7904,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
-	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\xb8\x12\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\xf6\x12\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -7961,19 +7979,21 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0ereceived_order\x18U \x01(\rH\x00R\rreceivedOrder\x88\x01\x01\x12\x1f\n" +
 	"\vfailed_step\x18V \x01(\tR\n" +
 	"failedStep\x12$\n" +
-	"\x0egrace_start_ms\x18_ \x01(\x03R\fgraceStartMsB\x11\n" +
+	"\x0egrace_start_ms\x18_ \x01(\x03R\fgraceStartMs\x12<\n" +
+	"\tshort_log\x18` \x01(\v2\x1f.carillon.storage.v1.AttemptLogR\bshortLogB\x11\n" +
 	"\x0f_received_order\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +
 	"\x10attempts_omitted\x18\x02 \x01(\bR\x0fattemptsOmitted\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"z\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\"\xae\x01\n" +
 	"\n" +
 	"AttemptLog\x12\x18\n" +
 	"\afencing\x18\x01 \x01(\x04R\afencing\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x1b\n" +
 	"\tlast_line\x18\x03 \x01(\x04R\blastLine\x12\x1b\n" +
-	"\tlast_page\x18\x04 \x01(\x04R\blastPage\"=\n" +
+	"\tlast_page\x18\x04 \x01(\x04R\blastPage\x122\n" +
+	"\x05lines\x18\x05 \x03(\v2\x1c.carillon.storage.v1.LogLineR\x05lines\"=\n" +
 	"\aLogPage\x122\n" +
 	"\x05lines\x18\x01 \x03(\v2\x1c.carillon.storage.v1.LogLineR\x05lines\"x\n" +
 	"\aLogLine\x12\x16\n" +
@@ -8676,64 +8696,66 @@ var file_carillon_storage_v1_records_proto_depIdxs = []int32{
 	66, // 37: carillon.storage.v1.Execution.suspension:type_name -> carillon.storage.v1.Suspension
 	65, // 38: carillon.storage.v1.Execution.parent:type_name -> carillon.storage.v1.Parent
 	67, // 39: carillon.storage.v1.Execution.cleanup:type_name -> carillon.storage.v1.Cleanup
-	31, // 40: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
-	33, // 41: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
-	36, // 42: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
-	9,  // 43: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
-	23, // 44: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
-	4,  // 45: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
-	37, // 46: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	35, // 47: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
-	3,  // 48: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
-	29, // 49: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
-	42, // 50: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
-	42, // 51: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
-	68, // 52: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
-	69, // 53: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
-	68, // 54: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
-	41, // 55: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
-	10, // 56: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
-	14, // 57: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	27, // 58: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
-	44, // 59: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
-	48, // 60: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
-	19, // 61: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
-	14, // 62: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
-	27, // 63: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
-	48, // 64: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
-	46, // 65: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
-	49, // 66: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
-	49, // 67: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
-	51, // 68: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
-	53, // 69: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
-	55, // 70: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
-	27, // 71: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
-	11, // 72: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
-	60, // 73: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
-	2,  // 74: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
-	59, // 75: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
-	37, // 76: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
-	58, // 77: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
-	57, // 78: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
-	35, // 79: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
-	18, // 80: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
-	55, // 81: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
-	12, // 82: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
-	64, // 83: carillon.storage.v1.Filter.selection:type_name -> carillon.storage.v1.Selection
-	13, // 84: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
-	6,  // 85: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
-	1,  // 86: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
-	8,  // 87: carillon.storage.v1.Event.ended:type_name -> carillon.storage.v1.Outcome
-	61, // 88: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
-	55, // 89: carillon.storage.v1.Selection.labels:type_name -> carillon.storage.v1.LabelSelector
-	7,  // 90: carillon.storage.v1.Selection.states:type_name -> carillon.storage.v1.ExecutionState
-	6,  // 91: carillon.storage.v1.Selection.kind:type_name -> carillon.storage.v1.ExecutionKind
-	12, // 92: carillon.storage.v1.Selection.dead_reason:type_name -> carillon.storage.v1.DeadReason
-	93, // [93:93] is the sub-list for method output_type
-	93, // [93:93] is the sub-list for method input_type
-	93, // [93:93] is the sub-list for extension type_name
-	93, // [93:93] is the sub-list for extension extendee
-	0,  // [0:93] is the sub-list for field type_name
+	31, // 40: carillon.storage.v1.Execution.short_log:type_name -> carillon.storage.v1.AttemptLog
+	31, // 41: carillon.storage.v1.LogIndex.attempts:type_name -> carillon.storage.v1.AttemptLog
+	33, // 42: carillon.storage.v1.AttemptLog.lines:type_name -> carillon.storage.v1.LogLine
+	33, // 43: carillon.storage.v1.LogPage.lines:type_name -> carillon.storage.v1.LogLine
+	36, // 44: carillon.storage.v1.RequeueNotes.notes:type_name -> carillon.storage.v1.RequeueNote
+	9,  // 45: carillon.storage.v1.RequeueNote.kind:type_name -> carillon.storage.v1.RequeueNoteKind
+	23, // 46: carillon.storage.v1.IdempotencyRecord.job:type_name -> carillon.storage.v1.Job
+	4,  // 47: carillon.storage.v1.IdempotencyRecord.put:type_name -> carillon.storage.v1.PutOutcome
+	37, // 48: carillon.storage.v1.IdempotencyRecord.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	35, // 49: carillon.storage.v1.IdempotencyRecord.notes:type_name -> carillon.storage.v1.RequeueNotes
+	3,  // 50: carillon.storage.v1.IdempotencyRecord.create:type_name -> carillon.storage.v1.CreateOutcome
+	29, // 51: carillon.storage.v1.IdempotencyRecord.execution:type_name -> carillon.storage.v1.Execution
+	42, // 52: carillon.storage.v1.Meta.quarantine:type_name -> carillon.storage.v1.Quarantine
+	42, // 53: carillon.storage.v1.Meta.released:type_name -> carillon.storage.v1.Quarantine
+	68, // 54: carillon.storage.v1.Meta.split:type_name -> carillon.storage.v1.Split
+	69, // 55: carillon.storage.v1.Meta.seal:type_name -> carillon.storage.v1.Seal
+	68, // 56: carillon.storage.v1.Meta.birth:type_name -> carillon.storage.v1.Split
+	41, // 57: carillon.storage.v1.Meta.deferral:type_name -> carillon.storage.v1.Deferral
+	10, // 58: carillon.storage.v1.Quarantine.mode:type_name -> carillon.storage.v1.ReleaseMode
+	14, // 59: carillon.storage.v1.QueueSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 60: carillon.storage.v1.QueueSettings.pause:type_name -> carillon.storage.v1.Pause
+	44, // 61: carillon.storage.v1.QueueSettings.shares:type_name -> carillon.storage.v1.PriorityShares
+	48, // 62: carillon.storage.v1.QueueSettings.limits:type_name -> carillon.storage.v1.Limits
+	19, // 63: carillon.storage.v1.QueueSettings.retry:type_name -> carillon.storage.v1.RetryPolicy
+	14, // 64: carillon.storage.v1.TenantSettings.labels:type_name -> carillon.storage.v1.KeyValue
+	27, // 65: carillon.storage.v1.TenantSettings.pause:type_name -> carillon.storage.v1.Pause
+	48, // 66: carillon.storage.v1.TenantSettings.limits:type_name -> carillon.storage.v1.Limits
+	46, // 67: carillon.storage.v1.TenantSettings.quota:type_name -> carillon.storage.v1.Quota
+	49, // 68: carillon.storage.v1.Limits.rate:type_name -> carillon.storage.v1.Rate
+	49, // 69: carillon.storage.v1.Limits.key_rate:type_name -> carillon.storage.v1.Rate
+	51, // 70: carillon.storage.v1.Permits.bucket:type_name -> carillon.storage.v1.Bucket
+	53, // 71: carillon.storage.v1.Grants.shards:type_name -> carillon.storage.v1.Grant
+	55, // 72: carillon.storage.v1.PauseRule.labels:type_name -> carillon.storage.v1.LabelSelector
+	27, // 73: carillon.storage.v1.PauseRule.pause:type_name -> carillon.storage.v1.Pause
+	11, // 74: carillon.storage.v1.Task.kind:type_name -> carillon.storage.v1.TaskKind
+	60, // 75: carillon.storage.v1.Task.filter:type_name -> carillon.storage.v1.Filter
+	2,  // 76: carillon.storage.v1.Task.resume:type_name -> carillon.storage.v1.CatchUp
+	59, // 77: carillon.storage.v1.Task.backfill:type_name -> carillon.storage.v1.Backfill
+	37, // 78: carillon.storage.v1.Task.order:type_name -> carillon.storage.v1.DeadLetterOrder
+	58, // 79: carillon.storage.v1.Task.slot_incarnations:type_name -> carillon.storage.v1.SlotIncarnation
+	57, // 80: carillon.storage.v1.Task.origin:type_name -> carillon.storage.v1.Origin
+	35, // 81: carillon.storage.v1.Task.notes:type_name -> carillon.storage.v1.RequeueNotes
+	18, // 82: carillon.storage.v1.Backfill.schedule:type_name -> carillon.storage.v1.Schedule
+	55, // 83: carillon.storage.v1.Filter.labels:type_name -> carillon.storage.v1.LabelSelector
+	12, // 84: carillon.storage.v1.Filter.reason:type_name -> carillon.storage.v1.DeadReason
+	64, // 85: carillon.storage.v1.Filter.selection:type_name -> carillon.storage.v1.Selection
+	13, // 86: carillon.storage.v1.Event.type:type_name -> carillon.storage.v1.EventType
+	6,  // 87: carillon.storage.v1.Event.kind:type_name -> carillon.storage.v1.ExecutionKind
+	1,  // 88: carillon.storage.v1.Event.job_state:type_name -> carillon.storage.v1.JobState
+	8,  // 89: carillon.storage.v1.Event.ended:type_name -> carillon.storage.v1.Outcome
+	61, // 90: carillon.storage.v1.EventRecord.events:type_name -> carillon.storage.v1.Event
+	55, // 91: carillon.storage.v1.Selection.labels:type_name -> carillon.storage.v1.LabelSelector
+	7,  // 92: carillon.storage.v1.Selection.states:type_name -> carillon.storage.v1.ExecutionState
+	6,  // 93: carillon.storage.v1.Selection.kind:type_name -> carillon.storage.v1.ExecutionKind
+	12, // 94: carillon.storage.v1.Selection.dead_reason:type_name -> carillon.storage.v1.DeadReason
+	95, // [95:95] is the sub-list for method output_type
+	95, // [95:95] is the sub-list for method input_type
+	95, // [95:95] is the sub-list for extension type_name
+	95, // [95:95] is the sub-list for extension extendee
+	0,  // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_carillon_storage_v1_records_proto_init() }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -47,17 +48,10 @@ func PaceCollector(ctx context.Context) (stop func()) {
 
 func paceCollector(ctx context.Context) {
 	defer debug.SetGCPercent(defaultGCPercent)
-	ticker := time.NewTicker(collectEvery)
-	defer ticker.Stop()
 	percent := defaultGCPercent
 	var detector idleDetector
 	_, before := heapBytes()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	for loop.NextTick(ctx, collectEvery) {
 		live, allocated := heapBytes()
 		if want := gcPercent(live, allocated-before); want != percent { // SetGCPercent stops the world
 			percent = want

@@ -94,7 +94,7 @@ type Plane interface {
 	// Map reads the slot map and the shards. Errors: ErrNoMap, ErrUnavailable.
 	Map(ctx context.Context) (*Map, error)
 
-	// Beat reports that the store's main loop is alive. It is cheap. Without beats, the store's lease expires after
+	// Beat reports that the store's main loop is alive. It does not block. Without beats, the store's lease expires after
 	// LeaseTTL, together with the leader leases attached to it. The lease is granted again when the beats resume.
 	Beat()
 	// AcquireLeaders acquires the leader lease of each claimed shard, unless the stored record has a higher epoch, or

@@ -200,10 +200,12 @@ func (h *Host) watchPressure(ctx context.Context, engine store.Engine) error {
 		}
 		h.mail.call(func(c *Core) { c.SetRoom(bytes) })
 		capacity = bytes
+		// Rounding makes the samples share their wake-ups with the dispatcher's ticks. clock.Next could leave too little time to measure.
+		next := time.Now().Add(pressureInterval).Round(pressureInterval)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(pressureInterval):
+		case <-time.After(time.Until(next)):
 		}
 	}
 }

@@ -65,7 +65,7 @@ func redirectDials(server *etcdserver.EtcdServer, dial DialFunc) (transports []*
 			return nil, err
 		}
 		replacement := dial.install(original.Clone())
-		original.RegisterProtocol("https", replacement)
+		original.RegisterProtocol("https", withoutProbes{replacement})
 		transports = append(transports, replacement)
 	}
 	return transports, nil

@@ -101,7 +101,7 @@ func NewEtcd(cfg EtcdConfig) (*Etcd, error) {
 	} else {
 		p.UseRemote(cfg.Remote)
 	}
-	p.session.ttl = cfg.LeaseTTL
+	p.session.ttl, p.session.beat = cfg.LeaseTTL, make(chan struct{}, 1)
 	p.election = election{wake: make(chan struct{}, 1), changed: make(chan struct{})}
 	return p, nil
 }

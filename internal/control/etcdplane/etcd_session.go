@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,8 +16,9 @@ import (
 // session is the store's lease in etcd. It is renewed, or granted again, only after a call of Beat. A process whose
 // main loop is stuck therefore loses the lease even if all its other goroutines are healthy.
 type session struct {
-	ttl   time.Duration
-	beats atomic.Uint64
+	ttl time.Duration
+	// beat holds a token if Beat has been called since the last renewal began.
+	beat chan struct{}
 
 	mu sync.Mutex
 	// Guarded by mu. store is set by Register; lease is NoLease while there is none.
@@ -55,7 +55,12 @@ func (s *session) lost(lease clientv3.LeaseID) bool {
 	return was
 }
 
-func (p *Etcd) Beat() { p.session.beats.Add(1) }
+func (p *Etcd) Beat() {
+	select {
+	case p.session.beat <- struct{}{}:
+	default:
+	}
+}
 
 func (p *Etcd) Register(ctx context.Context, store control.Store) (control.Registration, error) {
 	if err := control.ValidateStore(store); err != nil {
@@ -177,19 +182,13 @@ func (p *Etcd) Run(ctx context.Context) error {
 	return nil
 }
 
-// keepLease renews the store's lease five times per TTL, each time only if Beat has been called since the last.
+// keepLease renews the store's lease after each Beat.
 func (p *Etcd) keepLease(ctx context.Context) error {
-	ticker := time.NewTicker(p.session.ttl / 5)
-	defer ticker.Stop()
-	seen := p.session.beats.Load()
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-ticker.C:
-		}
-		if beats := p.session.beats.Load(); beats != seen {
-			seen = beats
+		case <-p.session.beat:
 			p.renew(ctx)
 		}
 	}

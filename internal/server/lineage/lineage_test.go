@@ -135,6 +135,24 @@ func TestIdlePeersStopSaving(t *testing.T) {
 	must(t, peer.Save(peer.engine))
 }
 
+func TestABusyStoreSavesWithItsOwnWritesUntilTheyStop(t *testing.T) {
+	x, peer := start(t, store.OpenMemory(), 1, 11), start(t, store.OpenMemory(), 1, 21)
+	expectSaved := func(writes uint64) {
+		t.Helper()
+		must(t, peer.SaveIfIdle(peer.engine))
+		if got := load(t, peer.engine.Crash(0)).Seen("x").Writes; got != writes {
+			t.Fatalf("after a crash, the peer would remember %d writes, want %d", got, writes)
+		}
+	}
+	for writes := range uint64(3) {
+		peer.write()
+		x.write()
+		must(t, peer.hear(x))
+		expectSaved(writes)
+	}
+	expectSaved(3)
+}
+
 func FuzzDecode(f *testing.F) {
 	f.Add(History{{1, 2, 3}, {2, 5, 0}}.Encode())
 	f.Add(History{{2, 2, 3}, {1, 5, 0}}.Encode())

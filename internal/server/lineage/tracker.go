@@ -45,6 +45,8 @@ type Tracker struct {
 	retired map[string]bool
 	// unsaved is set while seen is newer than the last progress row.
 	unsaved bool
+	// issuedAtCheck is the value of issued at the last call of SaveIfIdle.
+	issuedAtCheck uint64
 }
 
 // New returns the tracker of a store that has never run.
@@ -128,6 +130,19 @@ func (t *Tracker) Save(engine store.Engine) error {
 		return fmt.Errorf("record the progress of peers: %w", err)
 	}
 	return nil
+}
+
+// SaveIfIdle is Save, unless the replicas have written since the previous call. Their next write is then likely to make it
+// unnecessary. Whatever was heard is durable after two calls.
+func (t *Tracker) SaveIfIdle(engine store.Engine) error {
+	t.mu.Lock()
+	isIdle := t.issued == t.issuedAtCheck
+	t.issuedAtCheck = t.issued
+	t.mu.Unlock()
+	if !isIdle {
+		return nil
+	}
+	return t.Save(engine)
 }
 
 // commit adds writes to the count, and commits batch and the progress row with a sync. It returns the new count.

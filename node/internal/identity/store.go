@@ -21,6 +21,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
@@ -124,14 +125,15 @@ func (s *Store) Run(ctx context.Context) error {
 }
 
 func (s *Store) followRecords(ctx context.Context, changed loop.Signal) error {
-	poll := time.NewTicker(pollEvery)
-	defer poll.Stop()
+	// All nodes poll at the same moment, so that etcd wakes up once for them.
+	poll := clock.Next(pollEvery)
 	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-changed:
-		case <-poll.C:
+		case <-poll:
+			poll = clock.Next(pollEvery) // before the check, so that one that times out is repeated at once
 		}
 		if _, err := s.refresh(ctx); err != nil {
 			s.cfg.Logger.Debug("access records not refreshed; the last known ones apply", "error", err)

@@ -73,8 +73,8 @@ func (dg *DiskGuard) isUnconfirmed() bool { return dg.startsDetached && !dg.conf
 func (dg *DiskGuard) InCluster() bool { return dg.inCluster.Load() }
 
 const (
-	// saveHistoryEvery limits how much of its peers' histories an otherwise idle node can lose in a crash.
-	saveHistoryEvery = time.Second
+	// A crash loses what a node has learned of its peers' histories in at most twice saveHistoryEvery.
+	saveHistoryEvery = 500 * time.Millisecond
 )
 
 // refuseAsOlder permanently refuses a data directory that has lost writes.
@@ -154,11 +154,13 @@ func (dg *DiskGuard) AwaitRefusal(ctx context.Context) error {
 // SaveHistories periodically saves the histories that peers have announced, and once more when ctx ends. It calls fatal if a
 // write fails.
 func (dg *DiskGuard) SaveHistories(ctx context.Context, engine store.Engine, fatal func(error)) error {
-	for running := true; running; {
-		running = loop.NextTick(ctx, saveHistoryEvery)
-		if err := dg.lineage.Save(engine); err != nil {
+	for loop.NextTick(ctx, saveHistoryEvery) {
+		if err := dg.lineage.SaveIfIdle(engine); err != nil {
 			fatal(err)
 		}
+	}
+	if err := dg.lineage.Save(engine); err != nil {
+		fatal(err)
 	}
 	return nil
 }

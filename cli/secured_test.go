@@ -165,6 +165,21 @@ func TestAProducerThatMayNotReadPayloadsNeitherLosesNorMisreportsThem(t *testing
 	s.expect(exit.Failed, ci+"jobs import jobs.jsonl", "accepted  1", "line 2: permission_denied")
 }
 
+func TestACreateWhoseResultMayNotBeReadShowsItsIDWithoutAdviceToWait(t *testing.T) {
+	s := startTLSNode(t, node.Security{})
+	saveText(t, "ci.token", s.expect(exit.OK, "tokens create ci --role producer --tenant acme --queue mail"))
+	ctx, stop := context.WithCancel(t.Context())
+	var worker sync.WaitGroup
+	defer worker.Wait()
+	defer stop()
+	worker.Go(func() { Run(ctx, words("carillon work --queue mail -- echo hello"), strings.NewReader(""), io.Discard, io.Discard) })
+	const create = "--token-file ci.token jobs create --id a --queue mail --in 0s --wait --raw"
+	out := s.expect(exit.Denied, create, "created with the id a.", "read payloads")
+	if strings.Contains(out, "jobs wait") {
+		t.Errorf("waiting again would fail in the same way:\n%s", out)
+	}
+}
+
 func TestWorkRecoversWhenItsTokenIsReplacedAndNeverPassesItOn(t *testing.T) {
 	s := startTLSNode(t, node.Security{})
 	secret := strings.TrimSpace(s.expect(exit.OK, "tokens create w --role worker --queue mail"))

@@ -73,8 +73,12 @@ func createAndWait(timed context.Context, c *cmd.Call, req *carillonv1.CreateJob
 		receipt, e, err = c.Client.CreateAndWait(ctx, req)
 		return e, err
 	})
-	if receipt != nil && err != nil && !errors.Is(err, exit.ErrUnsuccessful) && !errors.Is(err, client.ErrNotFound) {
-		// The id may have been generated, and this is the only place that shows it.
+	// The id may have been generated, and after an error this is the only place that shows it.
+	switch {
+	case receipt == nil, err == nil, errors.Is(err, exit.ErrUnsuccessful), errors.Is(err, client.ErrNotFound):
+	case errors.Is(err, client.ErrPermissionDenied):
+		_ = c.Print.Notef("The job was created with the id %s.", receipt.GetId())
+	default:
 		again := []string{"jobs", "wait"}
 		if receipt.GetTenant() != connection.DefaultTenant {
 			again = append(again, "--tenant", receipt.GetTenant())

@@ -104,3 +104,14 @@ func TestDeletingATenantRemovesTheShortLogOfARunningExecution(t *testing.T) {
 	r.expectState(IdentityOf(e).String(), "leased")
 	r.expectLogs(e, "")
 }
+
+func TestTheRecordOfARetryDoesNotKeepAShortLog(t *testing.T) {
+	r, e := startOneShot(t, func(c *storagev1.CreateJob) { c.Template.Retry.MaxAttempts = 3 })
+	r.reportWithLogs(e, "failed", logLines(1, 2, 10))
+	_, hint, _ := Find(r.s, ExecutionID(e))
+	r.must(&storagev1.Command{RetryExecution: &storagev1.RetryExecution{ExecutionId: ExecutionID(e), IdempotencyKey: "k", Hint: hint}})
+	r.expectLogs(e, "1:1-2")
+	if recorded := RetryResult(r.s, IdentityOf(e), "k"); !recorded.GetHasLogs() || recorded.ShortLog != nil {
+		t.Errorf("the record, which outlives a purge and its tenant, is %v", recorded)
+	}
+}

@@ -84,7 +84,7 @@ func (s *Starter) RetryNow(c *storagev1.RetryExecution) result.Result {
 	}
 	if !s.Settings.TenantGone(id.Tenant) {
 		result := e.CloneVT()
-		result.Template.Payload, result.Template.Headers = nil, nil
+		result.Template.Payload, result.Template.Headers, result.ShortLog = nil, nil, nil
 		s.Records.Put(keys.MethodRetryNow, id.Tenant, id.JobID, c.IdempotencyKey,
 			&storagev1.IdempotencyRecord{Hash: retryHash(&id), Execution: result})
 	}

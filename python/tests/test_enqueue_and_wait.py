@@ -67,3 +67,13 @@ def test_an_override_of_enqueue_is_called_and_its_other_jobs_do_not_wait(add, pr
     add.app.client.aio = Auditing(proxy.address)
     assert add.job(1, 2).enqueue_and_wait(HANG) == 3
     assert ["wait" in body for body in proxy.bodies("CreateJob")] == [False, True]
+
+
+def test_a_repeated_call_does_not_get_the_result_of_another_job_with_its_id(add, app, queue):
+    first = add.options(id=queue, idempotency_key="first").job(1, 2)
+    assert first.enqueue_and_wait(HANG) == 3
+    app.client.call("JobService/DeleteJob", {"id": queue})
+    assert add.options(id=queue, idempotency_key="second").job(10, 20).enqueue_and_wait(HANG) == 30
+    with pytest.raises(carillon.CarillonError, match="another job now has its id") as raised:
+        first.enqueue_and_wait(HANG)
+    assert raised.value.code == "not_found"

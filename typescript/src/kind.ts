@@ -4,7 +4,7 @@ import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
-import { CarillonError, NeedsNewerWorker } from "./errors.js";
+import { CarillonError, Code, NeedsNewerWorker } from "./errors.js";
 import { loggerOf, type Execution } from "./execution.js";
 import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
@@ -151,7 +151,11 @@ export class Kind<Args = void, Result = void> {
     const { idempotencyKey, createBefore, signal, [willWaitKey]: willWait, ...fields }: EnqueueOptions & WillWait = options;
     const request = { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
     const receipt = await (willWait ? createWithWait(carillon.jobs, request, signal) : carillon.jobs.createJob(request, { signal }));
-    const { id, tenant } = receipt;
+    const { id, tenant, waitError } = receipt;
+    if (waitError?.code === "not_found") {
+      // Waiting by id could return the result of another job.
+      return { id, receipt, result: () => Promise.reject(new CarillonError(waitError.message, Code.NotFound, { answered: true })) };
+    }
     const known = receipt.finished ? { [endedKey]: receipt.execution } : {};
     return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, ...known }) };
   }

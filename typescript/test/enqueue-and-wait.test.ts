@@ -97,3 +97,12 @@ test("the overrides of a subclass are called", async (t) => {
   assert.equal(await shifted.enqueueAndWait(client, 1), -4);
   assert.deepEqual(methods, ["CreateJob"]);
 });
+
+test("a repeated call does not get the result of another job with its id", async (t) => {
+  startWorker(t);
+  const first = () => double.enqueueAndWait(server.client, 1, { id: "reused", idempotencyKey: "first" });
+  assert.equal(await first(), 2);
+  await server.client.jobs.deleteJob({ id: "reused" });
+  assert.equal(await double.enqueueAndWait(server.client, 10, { id: "reused", idempotencyKey: "second" }), 20);
+  await assert.rejects(first(), { code: Code.NotFound, message: /another job now has its id/, notApplied: false });
+});

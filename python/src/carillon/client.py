@@ -245,6 +245,7 @@ class JobHandle(Generic[R_co]):
         self._client = client
         self._result_type = result_type
         self._carillon_ended: Message | None = receipt.get("execution") if receipt.get("finished") else None
+        self._carillon_wait_error: Message = receipt.get("waitError", {})
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.id}>"
@@ -350,6 +351,8 @@ class JobHandle(Generic[R_co]):
         return dict(response.get("execution", {}))
 
     async def _wait(self, timeout: Duration | None) -> Message | None:
+        if self._carillon_wait_error.get("code") == "not_found":  # Waiting by id could return the result of another job.
+            raise CarillonError("not_found", self._carillon_wait_error["message"])
         ended, self._carillon_ended = self._carillon_ended, None  # It is used once, because a dead letter can be requeued.
         if ended:
             return ended

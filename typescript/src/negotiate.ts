@@ -76,9 +76,8 @@ export class NegotiatingTransport implements Transport {
 
   stream: Transport["stream"] = (...args) => this.#current.stream(...args);
 
-  /** The HTTP/2 session, if the last call on it got a response. */
-  get provenSession(): Http2SessionManager | undefined {
-    return this.#proven && this.#current !== this.#http1 ? this.#config.session : undefined;
+  get secureContext(): tls.SecureContext | undefined {
+    return this.#config.secureContext;
   }
 
   close(): void {

@@ -6,7 +6,7 @@ import { withFailoverEpoch } from "../epoch.js";
 import { WorkerService } from "../gen/carillon/v1/worker_service_pb.js";
 import type { NegotiatingTransport } from "../negotiate.js";
 import { RetryingTransport } from "../retry.js";
-import { post } from "./post.js";
+import { ExchangeConnection, exchangePath } from "./exchange-connection.js";
 import { packError, sharedNow, type Call, type HeaderList, type Reply } from "./protocol.js";
 
 const urlKey = createContextKey("");
@@ -21,7 +21,9 @@ export class Network {
   readonly #endpoints: Endpoints;
   readonly #nodes: NegotiatingTransport[];
   readonly #baseUrls: string[];
-  readonly #calls = new Map<number, AbortController>();
+  readonly #calls = new Map<number, { abort(): void }>();
+  /** By run, and then by node. */
+  readonly #exchangeConnections = new Map<number, ExchangeConnection[]>();
   #header: HeaderList = [];
 
   constructor(endpoints: Endpoints) {
@@ -48,10 +50,10 @@ export class Network {
       this.#header = header;
       this.#baseUrls[node] = baseUrl;
     }
-    const call = new AbortController();
-    this.#calls.set(id, call);
     try {
-      return { type: "response", id, ...(await this.#send(request, call.signal)), receivedAt: sharedNow() };
+      const connection = this.#exchangeConnectionFor(request);
+      const response = await (connection?.isReady ? this.#exchange(request, connection) : this.#send(request));
+      return { type: "response", id, ...response, receivedAt: sharedNow() };
     } catch (error) {
       return { type: "failure", id, error: packError(error) };
     } finally {
@@ -59,14 +61,31 @@ export class Network {
     }
   }
 
-  async #send(call: Call, signal: AbortSignal) {
-    const { url, header, body, timeoutMs, claim } = call;
-    const { protocol, readMaxBytes } = this.#endpoints;
-    const node = this.#nodes[call.node]!;
-    const session = node.provenSession;
-    if (session && claim && protocol === "connect" && url.startsWith(`${session.authority}/`) && url.endsWith("/Exchange")) {
-      return post(session, call, readMaxBytes, signal);
+  /** Returns the connection that can carry a call once it is ready, and opens it if necessary. */
+  #exchangeConnectionFor({ node, url, header, claim }: Call): ExchangeConnection | undefined {
+    const { nodes, protocol, readMaxBytes } = this.#endpoints;
+    const { baseUrl, proxy } = nodes[node]!;
+    if (!claim || proxy || protocol !== "connect" || url !== baseUrl + exchangePath) {
+      return undefined;
     }
+    const connections = this.#exchangeConnections.get(claim.run) ?? [];
+    this.#exchangeConnections.set(claim.run, connections);
+    const connection = (connections[node] ??= new ExchangeConnection(baseUrl, this.#nodes[node]!.secureContext, readMaxBytes));
+    connection.open(header);
+    return connection;
+  }
+
+  #exchange({ id, header, body, timeoutMs }: Call, connection: ExchangeConnection) {
+    this.#calls.set(id, connection);
+    return connection.exchange(header, body, timeoutMs);
+  }
+
+  async #send(call: Call) {
+    const { url, header, body, timeoutMs } = call;
+    const node = this.#nodes[call.node]!;
+    const controller = new AbortController();
+    const { signal } = controller;
+    this.#calls.set(call.id, controller);
     const response = await node.unary(opaque, signal, timeoutMs, header, fromBinary(EmptySchema, body), createContextValues().set(urlKey, url));
     return { header: [...response.header], trailer: [...response.trailer], body: toBinary(opaque.output, response.message) };
   }
@@ -75,7 +94,13 @@ export class Network {
     this.#calls.get(id)?.abort();
   }
 
+  closeRun(run: number): void {
+    this.#exchangeConnections.get(run)?.forEach((connection) => connection.abort());
+    this.#exchangeConnections.delete(run);
+  }
+
   disconnect(): void {
+    this.#exchangeConnections.forEach((_, run) => this.closeRun(run));
     this.#nodes.forEach((node) => node.close());
   }
 }

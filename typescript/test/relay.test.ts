@@ -1,4 +1,4 @@
-// Exchanges through the lease thread, behind a proxy that spoils the first response.
+// Exchanges through the lease thread, behind an HTTP/2 proxy that spoils the first response.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import * as http2 from "node:http2";
@@ -19,8 +19,9 @@ const faults: [string, Code, (stream: http2.ServerHttp2Stream) => void][] = [
   ["an error", Code.ResourceExhausted, respond(429, "application/json", '{"code":"resource_exhausted"}')],
   ["an error page", Code.Unavailable, respond(502, "text/html", "<html>")],
   ["a malformed message", Code.Internal, respond(200, "application/proto", "\x12\x7f")],
-  ["a reset", Code.Unavailable, (stream) => stream.close(http2.constants.NGHTTP2_CANCEL)],
-  ["a lost connection", Code.Unavailable, (stream) => stream.session!.destroy()],
+  // Connect reports these as cancellations, as it does for any call. The client treats that as a broken connection.
+  ["a reset", Code.Canceled, (stream) => stream.close(http2.constants.NGHTTP2_CANCEL)],
+  ["a lost connection", Code.Canceled, (stream) => stream.session!.destroy()],
 ];
 
 for (const [name, code, spoil] of faults) {

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"time"
 )
@@ -109,6 +110,9 @@ func (o *outbox) writeTo(ctx context.Context, conn net.Conn) {
 		case <-ctx.Done():
 			return
 		}
+		// Frames come in groups: the two calls of an exchange, and the responses to all calls of a log entry. Yield, so that the
+		// goroutines that are ready to add theirs share this write.
+		runtime.Gosched()
 		if batch = o.take(batch); len(batch) == 0 {
 			continue
 		}

@@ -172,7 +172,9 @@ func TestACreateWhoseResultMayNotBeReadShowsItsIDWithoutAdviceToWait(t *testing.
 	var worker sync.WaitGroup
 	defer worker.Wait()
 	defer stop()
-	worker.Go(func() { Run(ctx, words("carillon work --queue mail -- echo hello"), strings.NewReader(""), io.Discard, io.Discard) })
+	worker.Go(func() {
+		Run(ctx, words("carillon work --queue mail -- echo hello"), strings.NewReader(""), io.Discard, io.Discard)
+	})
 	const create = "--token-file ci.token jobs create --id a --queue mail --in 0s --wait --raw"
 	out := s.expect(exit.Denied, create, "created with the id a.", "read payloads")
 	if strings.Contains(out, "jobs wait") {

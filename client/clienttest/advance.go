@@ -19,7 +19,7 @@ import (
 const (
 	// workerTimeout is how long, in real time, to wait for workers at one virtual
 	// instant.
-	workerTimeout = 30 * time.Second
+	workerTimeout = slowdown * 30 * time.Second
 	// The interval at which the server is polled doubles from minPollInterval to
 	// maxPollInterval.
 	minPollInterval = 200 * time.Microsecond
@@ -71,7 +71,7 @@ func (s *Server) Work(config client.WorkerConfig, handler client.Handler) (stop 
 // AwaitWorker is the counterpart of [Server.Work] for a worker that the test starts
 // itself, such as the program under test. It blocks until a worker is polling each of
 // the queues, and registers them so that [Server.Advance] waits for their executions.
-// It fails the test after 30 seconds.
+// It fails the test after 30 seconds, or after 5 minutes with the race detector.
 func (s *Server) AwaitWorker(queues ...string) {
 	s.t.Helper()
 	missing := ""
@@ -115,7 +115,7 @@ func (s *Server) await(queues []string, by int) {
 // limited. A test can therefore check results as soon as Advance returns. The clock
 // does not move while a handler runs, so no lease expires.
 //
-// Advance fails the test if the workers are not idle after 30 seconds of real time at
+// Advance fails the test if the workers are not idle after 30 seconds of real time (5 minutes with the race detector) at
 // one step, for example because the test claimed an execution itself or a worker has
 // exited. To move the clock without waiting, so that leases can expire, call
 // Client().AdvanceClock. Advance behaves that way too if no workers are registered. It

@@ -14,7 +14,7 @@ const (
 	runOverhead = 8 * time.Second
 	// createRate is the number of jobs created per second, including the margin that the benchmark leaves before the first is due.
 	createRate = 15_000
-	roundTrip  = 50 * time.Millisecond
+	roundTrip  = 10 * time.Millisecond
 )
 
 var typicalCapacity = capacity{20_000, 20_000}

@@ -24,7 +24,8 @@ const (
 	// steadyCronSpan is longer, because a cron job's fire times are first refilled after its twelfth run.
 	steadyCronSpan = 20 * steadyInterval
 
-	callerJobs = 150
+	// callerJobs keeps a run at several seconds. In a shorter one, a brief slowdown of the machine decides the result.
+	callerJobs = 1000
 )
 
 // config returns the benchmark of a row for servers of the given capacity.

@@ -314,6 +314,17 @@ func (m *modelTest) signal(e *modelExecution) {
 	}
 }
 
+// passOnSignals copies the signals of e to the job with which a debounce has replaced it.
+func (m *modelTest) passOnSignals(e *modelExecution, successor *modelJob) {
+	if m.level < bound.RelativesLevel || len(successor.steps) > 0 {
+		return
+	}
+	j := m.journalOf(&modelExecution{id: successor.ownExecution(), job: successor})
+	for _, signal := range m.journalOf(e).entries { // e has not started, so it has no other entries
+		j.entries = append(j.entries, &modelEntry{entryView: signal.entryView, finishedAt: m.now, finishOrder: m.next()})
+	}
+}
+
 // forget requeues a dead letter without one of its entries, and without the signal that this has received.
 func (m *modelTest) forget(e *modelExecution) {
 	j := m.journalOf(e)
@@ -323,8 +334,14 @@ func (m *modelTest) forget(e *modelExecution) {
 	order := &storagev1.DeadLetterOrder{Forget: []string{choose(m, j.entries...).name}}
 	x := j.find(order.Forget[0], false)
 	ok := x != nil && (x.child == nil || !x.isPending()) && m.requeuedWith(e, order)
-	if m.expect(okIf(ok), requeueWith(e.id.String(), order)); ok {
+	m.expect(okIf(ok), requeueWith(e.id.String(), order))
+}
+
+func (m *modelTest) forgetEntries(e *modelExecution, names []string) {
+	j := m.journalOf(e)
+	for _, name := range names {
 		m.reached["forgotten"]++
+		x := j.find(name, false)
 		signal := j.find(x.source, true)
 		j.entries = slices.DeleteFunc(j.entries, func(other *modelEntry) bool { return other == x || other == signal })
 	}

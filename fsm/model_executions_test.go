@@ -161,6 +161,7 @@ func (m *modelTest) requeuedWith(e *modelExecution, order *storagev1.DeadLetterO
 	}
 	redefine()
 	e.revive()
+	m.forgetEntries(e, order.GetForget())
 	m.forgetFailedStep(e)
 	m.rejoinRelatives(e)
 	return true

@@ -206,6 +206,7 @@ func (m *modelTest) createKeyed() {
 	item := m.must(createCommand(c)).Items[0]
 	j.id = item.JobID
 	want := storagev1.CreateOutcome_CREATE_OUTCOME_CREATED
+	var replaced *modelExecution
 	switch old := m.keys[key]; {
 	case isUnique && m.holderOf(key) != nil:
 		j, want = m.holderOf(key), storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS
@@ -214,7 +215,8 @@ func (m *modelTest) createKeyed() {
 		old.modelSettings, old.at, old.label, old.catchUp = j.modelSettings, j.at, j.label, j.catchUp
 		j, want = old, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
 	case !isUnique && m.execution(old.ownExecution()).isUnstarted():
-		m.execution(old.ownExecution()).stop()
+		replaced = m.execution(old.ownExecution())
+		replaced.stop()
 		j.state, want = old.state, storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED
 	}
 	expectEqual(m, "outcome of the create", item.Create, want)
@@ -222,6 +224,9 @@ func (m *modelTest) createKeyed() {
 		expectEqual(m, "earlier job with the new id", m.jobs[j.id], nil)
 		m.register(j)
 		m.keys[key] = j
+	}
+	if replaced != nil {
+		m.passOnSignals(replaced, j)
 	}
 	expectEqual(m, "receipt", fmt.Sprint(item.JobID, item.Incarnation, item.FirstMS), fmt.Sprint(j.id, j.inc, j.at))
 	item.Duplicate, item.RetryingJobID = true, ""

@@ -38,7 +38,7 @@ func (m *modelTest) advance() {
 	before := m.now
 	m.wait()
 	m.fireRunDeadlines()
-	wasReady := m.executionsIn("ready")
+	wasReady, wasLeased := m.executionsIn("ready"), m.executionsIn("leased")
 	for _, run := range m.executionsIn("running") {
 		if !run.isLateAt(before) {
 			m.settleRun(run) // a wake that a quarantine has deferred precedes a later start deadline
@@ -82,8 +82,10 @@ func (m *modelTest) advance() {
 	}
 	// Those that a wake makes ready may have to wait for the next claim.
 	fired = slices.DeleteFunc(fired, func(e *modelExecution) bool { return e.state == "ready" && (e.run != nil || e.job.sequence != nil) })
-	// So does a cleanup that follows a timeout without a backoff.
-	fired = slices.DeleteFunc(fired, func(e *modelExecution) bool { return e.state == "ready" && e.cleanup != nil && e.lease.timedOut })
+	// So does a cleanup that follows a timeout or a lost lease without a backoff.
+	fired = slices.DeleteFunc(fired, func(e *modelExecution) bool {
+		return e.state == "ready" && e.cleanup != nil && slices.Contains(wasLeased, e)
+	})
 	expectEqual(m, "leases", granted, min(wanted, len(fired)))
 }
 

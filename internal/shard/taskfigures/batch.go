@@ -17,7 +17,7 @@ const (
 	// A batch ends after the record that reaches either limit.
 	maxBatchBytes = 64 << 20
 	maxBatchCells = 10_000
-	// cellsPerCommand keeps a command at 400 rows, so that it does not delay due jobs.
+	// cellsPerCommand keeps a command at about 400 rows, so that it does not delay due jobs.
 	cellsPerCommand = 100
 )
 
@@ -97,9 +97,7 @@ type storedRow struct {
 func updatedRows(r fsm.Reader, cells []*Cell) (changed []*storagev1.FiguresRow) {
 	rows := map[string]*storedRow{}
 	for _, cell := range cells {
-		if set := cell.listedIn; set != nil && set.isChanged {
-			changed, set.isChanged = append(changed, set.row()), false
-		}
+		changed = cell.listedIn.appendChanged(changed)
 		for _, res := range resolutions {
 			key := res.key(cell.Series, cell.minuteMS)
 			row := rows[string(key)]

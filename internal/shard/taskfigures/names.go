@@ -12,12 +12,21 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// MaxNames is how many combinations of name and queue get their own figures in one shard, for each tenant, kind of name and hour. So
-// tenants do not compete, and neither do a tenant's handlers and its recurring jobs.
-const MaxNames = 250
+// These limits say how many combinations of name and queue get their own figures in one shard, for each kind of name and hour. So a
+// tenant's handlers do not compete with its recurring jobs.
+const (
+	// MaxNames applies to each tenant.
+	MaxNames = 250
+	// maxSharedNames applies to the commands and to the jobs of all tenants together. There can be as many of these names as there are
+	// jobs, and storing the figures of a single run costs as much as the run itself.
+	maxSharedNames = 1000
+	// reservedNames is how many names a tenant gets even if others have reached maxSharedNames.
+	reservedNames = 10
+)
 
-// nameScope is what MaxNames applies to.
+// nameScope is what a limit applies to.
 type nameScope struct {
+	// tenant is empty for all tenants together.
 	tenant string
 	kind   taskname.Kind
 	hourMS int64
@@ -29,10 +38,13 @@ type nameSet struct {
 	hashes map[uint64]struct{}
 	// isChanged is set while the stored row lacks some of them.
 	isChanged bool
+	// shared is the set of all tenants, if maxSharedNames applies to this one.
+	shared *nameSet
 }
 
 // names decides which series counts a run. The decisions depend only on the stored sets and on the order of the runs, and do not change if
-// some of the resulting sets are stored. So every reader of a batch's events comes to the same ones, even while the batch is being stored.
+// some of the resulting sets are stored, provided that no tenant's set is stored before its shared one. So every reader of a batch's events
+// comes to the same ones, even while the batch is being stored.
 type names map[nameScope]*nameSet
 
 // resolve returns s if there is room for it, or else the other tasks of its queue, or else those of its tenant. It also returns the set
@@ -63,24 +75,45 @@ func (n names) setOf(r fsm.Reader, scope nameScope) *nameSet {
 	for _, hash := range stored.Hashes {
 		set.hashes[hash] = struct{}{}
 	}
+	if scope.tenant != "" && (scope.kind == taskname.KindCommand || scope.kind == taskname.KindJob) {
+		set.shared = n.setOf(r, nameScope{"", scope.kind, scope.hourMS})
+	}
 	scope.tenant = strings.Clone(scope.tenant)
 	n[scope] = set
 	return set
 }
 
+// admit adds a series to a tenant's set if there is room, and reports whether the set lists it.
 func (set *nameSet) admit(s Series) bool {
-	var buf [2 * taskname.MaxBytes]byte
-	hash := xxhash.Sum64(append(appendTerminated(buf[:0], s.Queue), s.Name...))
+	var buf [4 * taskname.MaxBytes]byte
+	hash := xxhash.Sum64(append(appendTerminated(appendTerminated(buf[:0], s.Tenant), s.Queue), s.Name...))
+	limit := MaxNames
+	if set.shared != nil && len(set.hashes) < MaxNames && !set.shared.add(hash, maxSharedNames) {
+		limit = reservedNames
+	}
+	return set.add(hash, limit)
+}
+
+// add adds a hash unless the set has reached a limit, and reports whether the set has it.
+func (set *nameSet) add(hash uint64, limit int) bool {
 	if _, isListed := set.hashes[hash]; isListed {
 		return true
 	}
-	if len(set.hashes) >= MaxNames {
+	if len(set.hashes) >= limit {
 		return false
 	}
 	set.hashes[hash], set.isChanged = struct{}{}, true
 	return true
 }
 
-func (set *nameSet) row() *storagev1.FiguresRow {
-	return &storagev1.FiguresRow{Key: set.key, Value: encode(&storagev1.FigureNames{Hashes: slices.Sorted(maps.Keys(set.hashes))})}
+// appendChanged appends the rows of the set and of its shared one, if they have changed since the last call.
+func (set *nameSet) appendChanged(rows []*storagev1.FiguresRow) []*storagev1.FiguresRow {
+	for ; set != nil; set = set.shared {
+		if set.isChanged {
+			value := encode(&storagev1.FigureNames{Hashes: slices.Sorted(maps.Keys(set.hashes))})
+			rows = append(rows, &storagev1.FiguresRow{Key: set.key, Value: value})
+			set.isChanged = false
+		}
+	}
+	return rows
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/taskfigures"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
@@ -16,18 +15,14 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-const (
-	// figuresInterval is how often new events are counted. Nothing is proposed to a shard that has none.
-	figuresInterval = 10 * time.Second
-	// figuresConcurrency is how many shards are counted at once. Their commands then share syncs of the disk.
-	figuresConcurrency = 4
-)
+// figuresInterval is how often new events are counted. Nothing is proposed to a shard that has none.
+const figuresInterval = 10 * time.Second
 
 // Figures adds the events of the shards that this node leads to their figures per task. It is safe for concurrent use.
 type Figures struct {
 	Local    *hosted.Shards
 	Failures *Failures
-	// Counted is called with the cells that a shard has accepted, possibly from several goroutines at once.
+	// Counted is called with the cells that a shard has accepted.
 	Counted func([]*taskfigures.Cell)
 
 	// counting keeps two rounds from proposing the same events, of which one would be refused.
@@ -46,13 +41,16 @@ func (f *Figures) Run(ctx context.Context) error {
 func (f *Figures) Count(ctx context.Context) {
 	f.counting.Lock()
 	defer f.counting.Unlock()
-	shard.GatherPartial(ctx, f.Local.Firing(), figuresConcurrency, func(ctx context.Context, id uint32) (struct{}, error) {
+	// One shard is counted at a time, because several would occupy all cores of a small machine and delay due jobs.
+	for _, id := range f.Local.Firing() {
+		if ctx.Err() != nil {
+			return
+		}
 		err := f.countShard(ctx, id)
 		if err != nil && !errors.Is(err, store.ErrReplaced) && slices.Contains(f.Local.Firing(), id) {
 			f.Failures.report(ctx, workFigures, "could not update the figures per task; will retry", "shard", id, "error", err)
 		}
-		return struct{}{}, nil
-	})
+	}
 }
 
 // countShard stops at the events that the shard has when it begins, so that a busy shard cannot keep the others waiting.

@@ -158,10 +158,13 @@ func (c *counter) read(to uint64, mayContinue func() bool) {
 }
 
 func (c *counter) count(ev *storagev1.Event) {
+	key := cellKey{seriesOf(ev), roundDown(c.atMS, minuteMS)}
 	if c.tenant != "" && ev.Tenant != c.tenant {
+		if hasSharedLimit(key.Kind) { // the run can take a name that the counted tenant then does not get
+			c.names.resolve(c.r, key.Series, key.minuteMS)
+		}
 		return
 	}
-	key := cellKey{seriesOf(ev), roundDown(c.atMS, minuteMS)}
 	cell := c.cells[key]
 	if cell == nil {
 		cell = c.resolve(key, ev.JobId)

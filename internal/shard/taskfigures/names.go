@@ -24,6 +24,11 @@ const (
 	reservedNames = 10
 )
 
+// hasSharedLimit reports whether maxSharedNames applies to a kind of name.
+func hasSharedLimit(kind taskname.Kind) bool {
+	return kind == taskname.KindCommand || kind == taskname.KindJob
+}
+
 // nameScope is what a limit applies to.
 type nameScope struct {
 	// tenant is empty for all tenants together.
@@ -75,7 +80,7 @@ func (n names) setOf(r fsm.Reader, scope nameScope) *nameSet {
 	for _, hash := range stored.Hashes {
 		set.hashes[hash] = struct{}{}
 	}
-	if scope.tenant != "" && (scope.kind == taskname.KindCommand || scope.kind == taskname.KindJob) {
+	if scope.tenant != "" && hasSharedLimit(scope.kind) {
 		set.shared = n.setOf(r, nameScope{"", scope.kind, scope.hourMS})
 	}
 	scope.tenant = strings.Clone(scope.tenant)

@@ -41,26 +41,45 @@ func (s *testShard) runForTenant(tenant string, n int, newJob func() *storagev1.
 	s.finish(succeeded, s.start()...)
 }
 
-// nameCount has the number of a tenant's tasks with their own figures, and the runs of the others.
-type nameCount struct{ names, otherRuns uint64 }
+// nameCount has the runs of a tenant's tasks that have their own figures, and those of the others.
+type nameCount struct{ ownRuns, otherRuns uint64 }
 
-func (s *testShard) expectNames(want map[string]nameCount) {
+// expectRunsByTenant checks a list of all tenants' tasks, and a list of each tenant's.
+func (s *testShard) expectRunsByTenant(want map[string]nameCount) {
 	s.t.Helper()
-	q := s.query(time.Hour)
-	q.Tenant = ""
-	got := map[string]nameCount{}
-	for _, task := range s.list(q).Tasks {
-		count := got[task.Tenant]
-		if task.Name == taskname.Other {
-			count.otherRuns += task.Figures.Runs
-		} else {
-			count.names++
+	read := func(tenant string) map[string]nameCount {
+		q := s.query(time.Hour)
+		q.Tenant = tenant
+		got := map[string]nameCount{}
+		for _, task := range s.list(q).Tasks {
+			count := got[task.Tenant]
+			if task.Name == taskname.Other {
+				count.otherRuns += task.Figures.Runs
+			} else {
+				count.ownRuns += task.Figures.Runs
+			}
+			got[task.Tenant] = count
 		}
-		got[task.Tenant] = count
+		return got
 	}
-	if !maps.Equal(got, want) {
-		s.t.Fatalf("the names and other runs by tenant are %v, want %v", got, want)
+	if got := read(""); !maps.Equal(got, want) {
+		s.t.Fatalf("the runs by tenant are %v, want %v", got, want)
 	}
+	for tenant, count := range want {
+		if got := read(tenant)[tenant]; got != count {
+			s.t.Fatalf("read alone, tenant %s has the runs %v, want %v", tenant, got, count)
+		}
+	}
+}
+
+// expectRunsWhileCounting checks the runs before and after each part of a batch, which is stored by a new leader every time.
+func (s *testShard) expectRunsWhileCounting(want map[string]nameCount) {
+	s.t.Helper()
+	for fsm.ReadMeta(s.rows()).FiguresOffset == 0 {
+		s.expectRunsByTenant(want)
+		s.storeNext(ReadBatch(s.rows()))
+	}
+	s.expectRunsByTenant(want)
 }
 
 func TestTenantsShareALimitOnJobsAndCommandsButNotOnHandlers(t *testing.T) {
@@ -82,13 +101,24 @@ func TestTenantsShareALimitOnJobsAndCommandsButNotOnHandlers(t *testing.T) {
 			for _, tenant := range []string{"a", "b", "c", "d", "e"} {
 				s.runForTenant(tenant, jobs, func() *storagev1.CreateJob { return c.newJob(s) })
 			}
-			for fsm.ReadMeta(s.rows()).FiguresOffset == 0 {
-				s.expectNames(want)
-				s.storeNext(ReadBatch(s.rows())) // each part by a new leader
-			}
-			s.expectNames(want)
+			s.expectRunsWhileCounting(want)
 		})
 	}
+}
+
+func TestOneTenantsRunsAreReadOnceIfItsOtherTasksAreStoredBeforeAnyJob(t *testing.T) {
+	s := newShard(t)
+	want := map[string]nameCount{}
+	for _, tenant := range []string{"b", "c", "d", "e"} {
+		s.runForTenant(tenant, MaxNames, s.unnamedRecurring)
+		want[tenant] = nameCount{MaxNames, 0}
+	}
+	// Shorter names are stored first, so the first part has these handlers and "(other)".
+	const handlers, jobs = cellsPerCommand - 1, 50
+	s.runForTenant("a", handlers, func() *storagev1.CreateJob { return s.job(fmt.Sprint("h", s.jobs)) })
+	s.runForTenant("a", jobs, s.unnamedRecurring)
+	want["a"] = nameCount{handlers + reservedNames, jobs - reservedNames}
+	s.expectRunsWhileCounting(want)
 }
 
 func TestTheRowsForManyTenantsJobsAreFarFewerThanTheirRuns(t *testing.T) {

@@ -431,7 +431,7 @@ func (x *SlowRun) GetOutcome() int32 {
 	return 0
 }
 
-// FigureNames has a hash of the name and queue of each task that has its own figures, for one tenant, kind of name and hour.
+// FigureNames has a hash of each task that has its own figures, for a kind of name, an hour, and one or all tenants.
 type FigureNames struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hashes        []uint64               `protobuf:"fixed64,1,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`

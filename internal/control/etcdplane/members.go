@@ -98,6 +98,10 @@ func (s *Server) admit(ctx context.Context, j control.Joiner) (control.Admission
 	if err != nil {
 		return control.Admission{}, err
 	}
+	// etcd refuses to join until a member can report the cluster's version, which a new cluster decides just after it becomes ready.
+	if s.etcd.Server.ClusterVersion() == nil {
+		return control.Admission{}, fmt.Errorf("%w: the cluster has not decided its etcd version yet", control.ErrBusy)
+	}
 	// A joiner keeps the addresses that it is given, so at least one of them has to be current.
 	current := []string{s.cfg.PeerURL, aliasURL(s.cfg.PeerURL)}
 	if slices.ContainsFunc(members, func(m control.Member) bool { return m.ID == s.MemberID() && !slices.Contains(current, m.PeerURL) }) {

@@ -60,9 +60,14 @@ func TestSwitchoversWithoutFaultsLoseNoLeaseAndResendNoRows(t *testing.T) {
 
 func TestPlantedFaultsOfRegionsAreCaught(t *testing.T) {
 	for name, faults := range map[string]Faults{"StandbysVote": {StandbysVote: true}, "SwitchoverEndsEarly": {SwitchoverEndsEarly: true}} {
-		cfg := regionsConfig(1)
-		cfg.Faults = faults
-		if _, err := Run(cfg); !strings.Contains(fmt.Sprint(err), "H1: ") {
+		// Any change to the product alters what a seed does, and not every run gets far enough to show the fault.
+		var err error
+		for seed := uint64(1); seed <= 20 && err == nil; seed++ {
+			cfg := regionsConfig(seed)
+			cfg.Faults = faults
+			_, err = Run(cfg)
+		}
+		if !strings.Contains(fmt.Sprint(err), "H1: ") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -14,8 +14,8 @@ const (
 	StoreDigits = 8
 )
 
-// ErrBusy means that the membership cannot be changed now, because another change is in progress or the members have
-// been connected for less than five seconds. The caller should retry.
+// ErrBusy means that the membership cannot be changed yet, for example because another change is in progress, the members have been
+// connected for less than five seconds, or a new cluster has not decided its etcd version. The caller should retry.
 var ErrBusy = errors.New("membership is busy, try again")
 
 // Member is one etcd member.

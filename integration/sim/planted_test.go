@@ -74,19 +74,25 @@ var plantedJournalFaults = []plantedFault{
 func TestPlantedFaultsAreCaught(t *testing.T) {
 	testtier.Slow(t)
 	for _, fault := range slices.Concat(plantedFaults, plantedSplitFaults, plantedWorkflowFaults, plantedJournalFaults) {
-		t.Run(fault.name, fault.requireCaught)
+		t.Run(fault.name, func(t *testing.T) { fault.requireCaught(t, fault.config) })
+	}
+}
+
+// config returns the configuration of a run in one region that has the features which the fault needs.
+func (p plantedFault) config(seed uint64) Config {
+	return Config{
+		Seed: seed, Steps: 10_000, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
+		NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p), Workflows: slices.Contains(plantedWorkflowFaults, p),
+		Saturated: p.faults.backlogIgnored, journals: slices.Contains(plantedJournalFaults, p),
 	}
 }
 
 // requireCaught runs seeds until one fails. That seed must fail in the same way again, and pass without the fault.
-func (p plantedFault) requireCaught(t *testing.T) {
+func (p plantedFault) requireCaught(t *testing.T, config func(seed uint64) Config) {
 	const seeds = 400
 	for seed := p.firstSeed; seed < p.firstSeed+seeds; seed++ {
-		cfg := Config{
-			Seed: seed, Steps: 10_000, Faults: p.faults, SmallLimits: true, Rollbacks: p.faults.RollbackUnchecked, Restore: p.faults.ReleaseSkipsReady,
-			NoRelays: true, Splits: slices.Contains(plantedSplitFaults, p), Workflows: slices.Contains(plantedWorkflowFaults, p),
-			Saturated: p.faults.backlogIgnored, journals: slices.Contains(plantedJournalFaults, p),
-		}
+		cfg := config(seed)
+		cfg.Faults = p.faults
 		first, err := Run(cfg)
 		if err == nil {
 			continue

@@ -1,9 +1,7 @@
 package sim
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -59,17 +57,12 @@ func TestSwitchoversWithoutFaultsLoseNoLeaseAndResendNoRows(t *testing.T) {
 }
 
 func TestPlantedFaultsOfRegionsAreCaught(t *testing.T) {
-	for name, faults := range map[string]Faults{"StandbysVote": {StandbysVote: true}, "SwitchoverEndsEarly": {SwitchoverEndsEarly: true}} {
-		// Any change to the product alters what a seed does, and not every run gets far enough to show the fault.
-		var err error
-		for seed := uint64(1); seed <= 20 && err == nil; seed++ {
-			cfg := regionsConfig(seed)
-			cfg.Faults = faults
-			_, err = Run(cfg)
-		}
-		if !strings.Contains(fmt.Sprint(err), "H1: ") {
-			t.Errorf("%s: %v", name, err)
-		}
+	testtier.Slow(t)
+	for _, fault := range []plantedFault{
+		{"StandbysVote", Faults{StandbysVote: true}, "H1: ", 1},
+		{"SwitchoverEndsEarly", Faults{SwitchoverEndsEarly: true}, "H1: ", 1},
+	} {
+		t.Run(fault.name, func(t *testing.T) { fault.requireCaught(t, regionsConfig) })
 	}
 }
 

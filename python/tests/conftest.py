@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 import sys
@@ -21,6 +22,13 @@ def clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in os.environ:
         if name.startswith("CARILLON_") and name != "CARILLON_BINARY":
             monkeypatch.delenv(name)
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """Collects the garbage of earlier tests first, because asyncio logs the exception of an abandoned task when it is collected."""
+    gc.collect()
+    return caplog
 
 
 @pytest.fixture(scope="session")

@@ -26,7 +26,7 @@ def clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
-    """Collects the garbage of earlier tests first, because asyncio logs the exception of an abandoned task when it is collected."""
+    """Collects garbage first, so that asyncio's "Task exception was never retrieved" from an earlier test is not captured."""
     gc.collect()
     return caplog
 

@@ -1,4 +1,4 @@
-"""The asyncio tasks that make up one attempt on one event loop. Only observe and has_discarded are called from another thread."""
+"""The asyncio tasks that make up one attempt on one event loop. Of its methods, other threads call only observe."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import Any
 
 from ..errors import Cancelled
 from .requests import Activity, Request
+from .unread import UnreadCancellations, error_of
 from .waits import Wait, blocker, describe
 
 Task = asyncio.Future[Any]
@@ -48,6 +49,7 @@ class Branches:
         """Whether a blocking durable call keeps the loop from running."""
         self.escaped: list[BaseException] = []
         """The exceptions with which branches have ended."""
+        self.cancellations = UnreadCancellations()
         self._owns_loop = owns_loop
         self._root: Task | None = None
         self._coroutines: dict[Task, object] = {}
@@ -58,7 +60,6 @@ class Branches:
         self._new_calls: set[Task] = set()
         self._timed_calls: set[Task] = set()
         self._cancelled: set[Task] = set()
-        self._ended_by: dict[Cancelled, Task] = {}  # the last branch that each cancellation of a call has ended
 
     def __len__(self) -> int:
         return len(self._coroutines)
@@ -97,6 +98,9 @@ class Branches:
         self._new_calls.add(task)
         try:
             yield
+        except Cancelled:
+            self.cancellations.watch(self._coroutines)
+            raise
         finally:
             self.leave_call(task)
 
@@ -110,18 +114,12 @@ class Branches:
             self._free.add(task)
 
     def _ended(self, task: Task) -> None:
-        # Task.exception would keep asyncio from logging an error that nobody retrieves.
-        if isinstance(error := getattr(task, "_exception", None), Exception):
+        if isinstance(error := error_of(task), Exception):
             self.escaped.append(error)
-            if isinstance(error, Cancelled):
-                self._ended_by[error] = task
+            self.cancellations.note_end(task)
         elif error:  # The attempt's ending is not this branch's error.
             task.exception()
         self._forget(task)
-
-    def has_discarded(self, error: Cancelled) -> bool:
-        """Reports whether error has ended a branch whose outcome nothing has read, such as the loser of a race."""
-        return bool(getattr(self._ended_by.get(error), "_log_traceback", False))
 
     def _forget(self, task: Task) -> None:
         self._coroutines.pop(task, None)

@@ -89,7 +89,7 @@ class Cancellation:
         if not (later := [request for request in requests if not request.precedes_cancellation and not request.may_compensate]):
             return False
         loops = self._journal.loops.copy().values()
-        is_unnoticed = all(any(branches.has_discarded(error) for branches in loops) for error in self._raised)
+        is_unnoticed = all(any(branches.cancellations.is_unread(error) for branches in loops) for error in self._raised)
         self._raised.clear()
         if is_unnoticed:
             later[0].cancelled_order = -1

@@ -128,6 +128,7 @@ class Journal:
         self._function_errors, self._override, self.last_error = {}, None, None
         for branches in self.loops.copy().values():
             branches.escaped.clear()
+            branches.cancellations.close()
 
     def unwind(self) -> None:
         for branches in self.loops.copy().values():

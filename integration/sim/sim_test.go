@@ -114,6 +114,15 @@ func TestARunEndsAfterARestoreWithPausedJobs(t *testing.T) {
 	}
 }
 
+// With these seeds, a sealed parent gets a new leader while one of its children has an overdue lease.
+func TestASealedParentsLeaderDoesNotPostponeTheLeasesOfItsChildren(t *testing.T) {
+	for _, seed := range []uint64{430395096169, 430395096179} {
+		if _, err := Run(configOf(seed)); err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+}
+
 // explore runs consecutive seeds until SIM_FOR has passed.
 func explore(t *testing.T, run func(seed uint64)) {
 	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))

@@ -34,7 +34,9 @@ func (s *shardModel) part(owns func(jobID string) bool) *shardModel {
 	}
 	for _, x := range child.executions {
 		if l := s.leases[x.token]; l != nil {
-			if child.leases[x.token] = l; l.queue {
+			// The child gets a copy, because a new leader of the sealed parent would otherwise postpone the child's lease.
+			inherited := *l
+			if child.leases[x.token] = &inherited; l.queue {
 				child.limits.running[l.key]++
 			}
 		}

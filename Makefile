@@ -275,7 +275,7 @@ lint-ci: ## Check the scripts in .ci and the hosted workflows (needs shellcheck 
 	actionlint .github/workflows/*.yml
 
 vulncheck: ## Look for known vulnerabilities in the Go code that the binary and the SDK call (needs the network)
-	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 $(VULNCHECK_FLAGS) ./...
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(VULNCHECK_FLAGS) ./...
 
 fmt: ## Format the Go and proto files
 	gofmt -w $$(git ls-files '*.go')
@@ -331,14 +331,14 @@ $(NODE_MODULES):
 TS_SOURCES = $(wildcard proto/carillon/v1/*.proto) \
   $(shell find typescript/* \( -name node_modules -o -name dist -o -name gen \) -prune -o -print 2>/dev/null)
 
-build-ts: typescript/dist/.built ## Generate and build the TypeScript client (needs Node.js 20.3 and npm)
+build-ts: typescript/dist/.built ## Generate and build the TypeScript client (needs Node.js 26 and npm)
 
 typescript/dist/.built: $(TS_SOURCES) | typescript/node_modules
 	rm -rf typescript/dist
 	cd typescript && npm run --silent generate && npm run --silent build
 	@touch $@
 
-test-ts: test-binary build-ts ## Test the TypeScript client against a real server (needs Node.js 20.10, nginx, PostgreSQL and MySQL)
+test-ts: test-binary build-ts ## Test the TypeScript client against a real server (needs Node.js 26, nginx, PostgreSQL and MySQL)
 	cd typescript && CARILLON_BINARY='$(TEST_BINARY)' npm run --silent test
 
 examples/node/node_modules: | build-ts

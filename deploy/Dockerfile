@@ -1,7 +1,7 @@
 # Build from the repository's root:
 #   docker build -f deploy/Dockerfile --build-arg VERSION="$(packaging/version)" -t carillon:local .
 
-FROM --platform=$BUILDPLATFORM golang:1.26 AS build
+FROM --platform=$BUILDPLATFORM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

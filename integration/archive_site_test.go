@@ -78,6 +78,7 @@ func requireOK(t *testing.T, err error) {
 
 func writeAgeKey(t *testing.T) (file, recipient string) {
 	t.Helper()
+	//lint:ignore SA1019 This is the kind of key that cluster init writes.
 	identity, err := age.GenerateX25519Identity()
 	requireOK(t, err)
 	file = filepath.Join(t.TempDir(), "archive.key")

@@ -17,6 +17,7 @@ import (
 )
 
 func newArchiveKey(t *testing.T) (recipients []string, keys archive.Keys) {
+	//lint:ignore SA1019 This is the kind of key that cluster init writes.
 	identity, err := age.GenerateX25519Identity()
 	noError(t, err)
 	file := filepath.Join(t.TempDir(), "archive.key")

@@ -1,5 +1,3 @@
-import { dirname } from "node:path";
-import { fileURLToPath } from "node:url";
 import eslint from "@eslint/js";
 import { defineConfig, globalIgnores } from "eslint/config";
 import tseslint from "typescript-eslint";
@@ -27,7 +25,7 @@ const unchecked = [
 export default defineConfig(globalIgnores(["dist", "src/gen", ...unchecked]), eslint.configs.recommended, {
   files: ["**/*.ts"],
   extends: [tseslint.configs.recommendedTypeChecked],
-  languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: dirname(fileURLToPath(import.meta.url)) } },
+  languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
   rules: {
     // The test runner awaits the promise that test() returns.
     "@typescript-eslint/no-floating-promises": [

@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-latest
     # Some tests wait for orphaned processes to disappear, which needs an init process.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     timeout-minutes: 90
     steps:

@@ -21,7 +21,7 @@ jobs:
           - make vulncheck
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     timeout-minutes: 180
     steps:

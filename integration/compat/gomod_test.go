@@ -7,7 +7,7 @@ import (
 )
 
 // The go command raises the go line of every program that imports the client to this module's.
-func TestGoLineIsTheLowestThatTheDependenciesAllow(t *testing.T) {
+func TestGoLineRequiresNoPatchReleaseThatTheDependenciesDoNot(t *testing.T) {
 	t.Parallel()
 	out, err := output(t.Context(), "../..", "go", "mod", "graph")
 	must(t, err)
@@ -20,7 +20,7 @@ func TestGoLineIsTheLowestThatTheDependenciesAllow(t *testing.T) {
 			needed = "go" + number
 		}
 	}
-	if needed == "" || declared != needed {
-		t.Errorf("go.mod requires %s, and the dependencies only %s: to build with a later version, raise the toolchain line", declared, needed)
+	if needed == "" || declared != needed && declared != version.Lang(declared)+".0" {
+		t.Errorf("go.mod requires %s, and the dependencies only %s: for a patch release, raise the toolchain line", declared, needed)
 	}
 }

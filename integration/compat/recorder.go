@@ -31,6 +31,7 @@ func recordFixture(ctx context.Context, t *tree, dir string) (err error) {
 	if r.keyFlag, err = writeKey(t.scratch); err != nil {
 		return err
 	}
+	//lint:ignore SA1019 This is the kind of key that cluster init writes.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return err

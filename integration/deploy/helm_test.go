@@ -275,6 +275,7 @@ func TestValuesReachThePodsFiles(t *testing.T) {
 
 func TestThePodsArchiveToASharedVolumeThatTheJobRestores(t *testing.T) {
 	t.Parallel()
+	//lint:ignore SA1019 This is the kind of key that cluster init writes.
 	identity := must(age.GenerateX25519Identity())
 	values := fmt.Sprintf(`
 credentials: {encryption: true}

@@ -52,6 +52,7 @@ function read(name: string, path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {
+    // eslint-disable-next-line preserve-caught-error -- The cause would show the path.
     throw new TypeError(`cannot read the file that ${name} names: ${(error as NodeJS.ErrnoException).code}`);
   }
 }

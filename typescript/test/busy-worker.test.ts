@@ -99,7 +99,6 @@ async function keepBusy(t: TestContext, address: string, condition: () => boolea
 
 for (const [name, runtime] of Object.entries({
   "Node.js": [process.execPath],
-  "a recent Node.js": [resolve("../bin/.runtimes/bin/node")],
   Bun: [resolve("../bin/.bun/node_modules/.bin/bun"), "--no-install"],
   Deno: [resolve("../bin/.runtimes/bin/deno"), "run", "--allow-all", "--cached-only"],
 })) {

@@ -28,7 +28,7 @@ for (const [name, code, spoil] of faults) {
   test(`every job runs once after ${name}`, async (t) => {
     const upstream = http2.connect(`http://${server.address}`);
     let exchanges = 0;
-    const proxy = http2.createServer().on("stream", (stream, headers) => {
+    const proxy = http2.createServer().on("stream", (stream: http2.ServerHttp2Stream, headers) => {
       const request = stream.on("error", () => {}).pipe(upstream.request(headers).on("error", () => {}));
       stream.on("close", () => request.close(http2.constants.NGHTTP2_CANCEL));
       request.on("response", (response) => {

@@ -1,4 +1,4 @@
-// Workers on Bun, on Deno and on a recent Node.js, with and without flags. `.ci/install-tools` installs them.
+// Workers on Bun, on Deno and on Node.js with flags. `.ci/install-tools` installs Bun and Deno.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { existsSync, writeFileSync } from "node:fs";
@@ -12,8 +12,8 @@ import { startVirtualServer } from "./server.js";
 
 const directory = resolve("../bin/.runtimes/bin");
 const server = await startVirtualServer();
-const [node, deno, bun] = [`${directory}/node`, `${directory}/deno`, resolve("../bin/.bun/node_modules/.bin/bun")];
-const skip = ![node, deno, bun].every(existsSync) && "the runtimes are missing; run .ci/install-tools";
+const [node, deno, bun] = [process.execPath, `${directory}/deno`, resolve("../bin/.bun/node_modules/.bin/bun")];
+const skip = ![deno, bun].every(existsSync) && "the runtimes are missing; run .ci/install-tools";
 const offline = { DENO_NO_UPDATE_CHECK: "1", DO_NOT_TRACK: "1" };
 
 const runtimes = { Bun: [bun, "--no-install"], Deno: [deno, "run", "--allow-all", "--cached-only"] };

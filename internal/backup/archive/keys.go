@@ -99,6 +99,7 @@ func passphraseKeys(passphrase string) (Keys, error) {
 func ParseRecipients(values []string) (Keys, error) {
 	keys := Keys{encryption: ToRecipients}
 	for i, value := range values {
+		//lint:ignore SA1019 Existing configurations have X25519 recipients.
 		recipients, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(value)))
 		if err != nil {
 			problem := "is not an age public key"
@@ -129,6 +130,7 @@ func (k Keys) Encrypts() bool { return k.recipients != nil }
 
 // NewKeyFile returns the content of a key file with a new age identity.
 func NewKeyFile() ([]byte, error) {
+	//lint:ignore SA1019 A hybrid key cannot be combined with the X25519 recipients that operators may add.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err

@@ -27,6 +27,7 @@ func loadKeys(t *testing.T, content string) Keys {
 
 func newIdentity(t *testing.T) *age.X25519Identity {
 	t.Helper()
+	//lint:ignore SA1019 This is the kind of key that cluster init writes.
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
 	return identity

@@ -36,7 +36,7 @@ func TestNothingIsForecastWhileTheTroughsStayAboveTheReserve(t *testing.T) {
 		"growing":  func(d time.Duration) float64 { return 1 + d.Hours() },
 		"noise":    func(time.Duration) float64 { return 2 + 4*random.Float64() },
 		"frequent compactions just above the reserve": func(d time.Duration) float64 { return 4.5 - sawtooth(d, 4*time.Minute, 60) },
-		"long compactions":                            func(d time.Duration) float64 { return 15 - sawtooth(d, 20*time.Minute, 10) },
+		"long compactions": func(d time.Duration) float64 { return 15 - sawtooth(d, 20*time.Minute, 10) },
 		// A line through any one tooth reaches the reserve within three hours.
 		"hourly expiry": func(d time.Duration) float64 { return 45 - sawtooth(d, time.Hour, 15) },
 		"hourly expiry and compactions": func(d time.Duration) float64 {

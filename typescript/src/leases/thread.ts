@@ -123,7 +123,7 @@ export class LeaseThread {
     }
   }
 
-  #fail(error: Error): void {
+  #fail(error: unknown): void {
     if (this.#state === "ready") {
       this.#failure = `the lease thread has failed: ${errorText(error)}`;
     }

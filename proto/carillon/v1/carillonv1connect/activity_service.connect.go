@@ -67,12 +67,12 @@ type ActivityServiceClient interface {
 	// or when the wait ends. It fails with not_found, or with failed_precondition for a recurring job; use GetExecution with
 	// `wait` for one of its executions. For example, in REST:
 	//
-	//	GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
+	//   GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
 	WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error)
 	// ExplainJob says why a job is waiting or did not run, and which command changes that. It fails with not_found, except for a job
 	// that was deleted in the last 24 h. A shard without a leader is an explanation, not an error. For example, in REST:
 	//
-	//	GET /v1/jobs/report/explain
+	//   GET /v1/jobs/report/explain
 	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
 	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name.
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
@@ -82,22 +82,22 @@ type ActivityServiceClient interface {
 	// A call does bounded work. For a large tenant it returns an estimate, which improves each time that the same request is
 	// sent to the same node. For example, in REST:
 	//
-	//	GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
+	//   GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
 	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
 	// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task, starting with the tasks that have a
 	// problem. For example, in REST:
 	//
-	//	GET /v1/task-figures?window=86400s
+	//   GET /v1/task-figures?window=86400s
 	ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error)
 	// GetTaskFigures returns the figures of one task, with a time series and its slowest runs. For example, in REST:
 	//
-	//	GET /v1/task-figures/detail?task=mail.send
+	//   GET /v1/task-figures/detail?task=mail.send
 	GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
 	//
-	//	GET /v1/throughput?queue=email&window=3600s
+	//   GET /v1/throughput?queue=email&window=3600s
 	GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error)
 }
 
@@ -233,12 +233,12 @@ type ActivityServiceHandler interface {
 	// or when the wait ends. It fails with not_found, or with failed_precondition for a recurring job; use GetExecution with
 	// `wait` for one of its executions. For example, in REST:
 	//
-	//	GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
+	//   GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
 	WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error)
 	// ExplainJob says why a job is waiting or did not run, and which command changes that. It fails with not_found, except for a job
 	// that was deleted in the last 24 h. A shard without a leader is an explanation, not an error. For example, in REST:
 	//
-	//	GET /v1/jobs/report/explain
+	//   GET /v1/jobs/report/explain
 	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
 	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name.
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
@@ -248,22 +248,22 @@ type ActivityServiceHandler interface {
 	// A call does bounded work. For a large tenant it returns an estimate, which improves each time that the same request is
 	// sent to the same node. For example, in REST:
 	//
-	//	GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
+	//   GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
 	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
 	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
 	// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task, starting with the tasks that have a
 	// problem. For example, in REST:
 	//
-	//	GET /v1/task-figures?window=86400s
+	//   GET /v1/task-figures?window=86400s
 	ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error)
 	// GetTaskFigures returns the figures of one task, with a time series and its slowest runs. For example, in REST:
 	//
-	//	GET /v1/task-figures/detail?task=mail.send
+	//   GET /v1/task-figures/detail?task=mail.send
 	GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
 	//
-	//	GET /v1/throughput?queue=email&window=3600s
+	//   GET /v1/throughput?queue=email&window=3600s
 	GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error)
 }
 

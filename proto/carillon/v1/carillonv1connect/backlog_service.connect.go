@@ -59,12 +59,12 @@ type BacklogServiceClient interface {
 	// RetryExecutions makes the matching executions that wait for their next attempt ready now, each as RetryExecution would. It leaves
 	// suspended executions alone. It is a durable task. For example, in REST:
 	//
-	//	POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
+	//   POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
 	RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error)
 	// CancelExecutions cancels the unfinished executions that match a filter, each as CancelExecution would. It is a durable
 	// task. For example, in REST:
 	//
-	//	POST /v1/executions:cancel {"filter": {"queue": "email"}, "dryRun": true}
+	//   POST /v1/executions:cancel {"filter": {"queue": "email"}, "dryRun": true}
 	CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error)
 	// DeleteJobs deletes the jobs that match a filter, each as DeleteJob would. It is a durable task.
 	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
@@ -74,7 +74,7 @@ type BacklogServiceClient interface {
 	// With where, it also counts the executions that have failed and are still being retried, and groups by task, error type and location.
 	// For example, in REST:
 	//
-	//	GET /v1/dead-letters/groups?where.task=send_mail
+	//   GET /v1/dead-letters/groups?where.task=send_mail
 	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
 }
 
@@ -165,12 +165,12 @@ type BacklogServiceHandler interface {
 	// RetryExecutions makes the matching executions that wait for their next attempt ready now, each as RetryExecution would. It leaves
 	// suspended executions alone. It is a durable task. For example, in REST:
 	//
-	//	POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
+	//   POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
 	RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error)
 	// CancelExecutions cancels the unfinished executions that match a filter, each as CancelExecution would. It is a durable
 	// task. For example, in REST:
 	//
-	//	POST /v1/executions:cancel {"filter": {"queue": "email"}, "dryRun": true}
+	//   POST /v1/executions:cancel {"filter": {"queue": "email"}, "dryRun": true}
 	CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error)
 	// DeleteJobs deletes the jobs that match a filter, each as DeleteJob would. It is a durable task.
 	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
@@ -180,7 +180,7 @@ type BacklogServiceHandler interface {
 	// With where, it also counts the executions that have failed and are still being retried, and groups by task, error type and location.
 	// For example, in REST:
 	//
-	//	GET /v1/dead-letters/groups?where.task=send_mail
+	//   GET /v1/dead-letters/groups?where.task=send_mail
 	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
 }
 

@@ -44,8 +44,8 @@ type ExchangeServiceClient interface {
 	// suggest_exchange. It is authorized and rate limited as a claim. If it fails, send the items to Complete, and repeat the
 	// claim with the same claim_id. For example, in REST:
 	//
-	//	POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
-	//	  "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
+	//   POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
+	//     "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
 	Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error)
 }
 
@@ -85,8 +85,8 @@ type ExchangeServiceHandler interface {
 	// suggest_exchange. It is authorized and rate limited as a claim. If it fails, send the items to Complete, and repeat the
 	// claim with the same claim_id. For example, in REST:
 	//
-	//	POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
-	//	  "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
+	//   POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
+	//     "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
 	Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error)
 }
 

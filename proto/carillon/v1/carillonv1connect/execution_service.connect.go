@@ -65,12 +65,12 @@ type ExecutionServiceClient interface {
 	// repeat the call with the response's cursor until finished is set. It needs permission to read payloads, and fails
 	// with not_found like GetExecution. For example, in REST:
 	//
-	//	GET /v1/executions/ID/logs?attempt=2&tail=20
+	//   GET /v1/executions/ID/logs?attempt=2&tail=20
 	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
 	// ListSteps returns the progress of each step of a workflow run, and pages through the executions of its steps. It fails with
 	// not_found like GetExecution, or with failed_precondition if the execution is not part of a workflow. For example, in REST:
 	//
-	//	GET /v1/executions/ID/steps?step=charge&failedOnly=true
+	//   GET /v1/executions/ID/steps?step=charge&failedOnly=true
 	ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
@@ -88,7 +88,7 @@ type ExecutionServiceClient interface {
 	// executions; a recurring job keeps its own settings. Each execution records who requeued it and what changed. Ids
 	// that are not dead letters are ignored. The operation is durable and resumable. For example, in REST:
 	//
-	//	POST /v1/dead-letters/requeue {"filter": {"queue": "email", "errorContains": "timeout"}}
+	//   POST /v1/dead-letters/requeue {"filter": {"queue": "email", "errorContains": "timeout"}}
 	//
 	// It fails with already_exists if request_id was used with different changes, or with failed_precondition if to_queue
 	// is draining. A dead letter stays if an unfinished job has its unique key, its job was deleted, its queue is
@@ -211,12 +211,12 @@ type ExecutionServiceHandler interface {
 	// repeat the call with the response's cursor until finished is set. It needs permission to read payloads, and fails
 	// with not_found like GetExecution. For example, in REST:
 	//
-	//	GET /v1/executions/ID/logs?attempt=2&tail=20
+	//   GET /v1/executions/ID/logs?attempt=2&tail=20
 	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
 	// ListSteps returns the progress of each step of a workflow run, and pages through the executions of its steps. It fails with
 	// not_found like GetExecution, or with failed_precondition if the execution is not part of a workflow. For example, in REST:
 	//
-	//	GET /v1/executions/ID/steps?step=charge&failedOnly=true
+	//   GET /v1/executions/ID/steps?step=charge&failedOnly=true
 	ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
@@ -234,7 +234,7 @@ type ExecutionServiceHandler interface {
 	// executions; a recurring job keeps its own settings. Each execution records who requeued it and what changed. Ids
 	// that are not dead letters are ignored. The operation is durable and resumable. For example, in REST:
 	//
-	//	POST /v1/dead-letters/requeue {"filter": {"queue": "email", "errorContains": "timeout"}}
+	//   POST /v1/dead-letters/requeue {"filter": {"queue": "email", "errorContains": "timeout"}}
 	//
 	// It fails with already_exists if request_id was used with different changes, or with failed_precondition if to_queue
 	// is draining. A dead letter stays if an unfinished job has its unique key, its job was deleted, its queue is

@@ -78,11 +78,11 @@ type JobServiceClient interface {
 	// In REST, the request body is the job, and the key goes in the Idempotency-Key header or the idempotency_key query
 	// parameter:
 	//
-	//	POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
+	//   POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
 	//
 	// With `wait`, it also waits for the job's result, as WaitJob does:
 	//
-	//	POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
+	//   POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
 	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
 	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
 	// independently. The whole call fails if the request is malformed or exceeds these limits.
@@ -100,7 +100,7 @@ type JobServiceClient interface {
 	//
 	// In REST, the request body is the JobPatch, expected_version is a query parameter, and the response body is the job:
 	//
-	//	PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
+	//   PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
 	UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error)
 	// PutJob creates a job or replaces its whole definition (an upsert). If the definition is the same, nothing changes.
 	// Omitted fields take their defaults. A put never creates a past occurrence: an unchanged schedule keeps its times
@@ -368,11 +368,11 @@ type JobServiceHandler interface {
 	// In REST, the request body is the job, and the key goes in the Idempotency-Key header or the idempotency_key query
 	// parameter:
 	//
-	//	POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
+	//   POST /v1/jobs {"id": "welcome-42", "queue": "email", "schedule": {"delay": "300s"}}
 	//
 	// With `wait`, it also waits for the job's result, as WaitJob does:
 	//
-	//	POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
+	//   POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
 	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
 	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
 	// independently. The whole call fails if the request is malformed or exceeds these limits.
@@ -390,7 +390,7 @@ type JobServiceHandler interface {
 	//
 	// In REST, the request body is the JobPatch, expected_version is a query parameter, and the response body is the job:
 	//
-	//	PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
+	//   PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
 	UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error)
 	// PutJob creates a job or replaces its whole definition (an upsert). If the definition is the same, nothing changes.
 	// Omitted fields take their defaults. A put never creates a past occurrence: an unchanged schedule keeps its times

@@ -59,7 +59,7 @@ type JournalServiceClient interface {
 	// entry, the item returns that one. A pending sleep or wait is finished first if it can be, so a later attempt must send it
 	// again. For example, in REST:
 	//
-	//	POST /v1/workers/journal {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "name": "settle", "sleep": {"duration": "60s"}}]}
+	//   POST /v1/workers/journal {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "name": "settle", "sleep": {"duration": "60s"}}]}
 	RecordJournal(context.Context, *connect.Request[v1.RecordJournalRequest]) (*connect.Response[v1.RecordJournalResponse], error)
 	// LoadJournal pages through the journal of a leased execution, without its signals. It fails with failed_precondition if the lease
 	// has ended.
@@ -78,7 +78,7 @@ type JournalServiceClient interface {
 	// SignalJob is SignalExecution for the scheduled execution of a one-shot job. It fails with failed_precondition for a recurring job,
 	// because a retry could reach another occurrence. For example, in REST:
 	//
-	//	POST /v1/jobs/order-42/signal {"name": "approved", "payloadJson": true}
+	//   POST /v1/jobs/order-42/signal {"name": "approved", "payloadJson": true}
 	SignalJob(context.Context, *connect.Request[v1.SignalJobRequest]) (*connect.Response[v1.SignalJobResponse], error)
 }
 
@@ -178,7 +178,7 @@ type JournalServiceHandler interface {
 	// entry, the item returns that one. A pending sleep or wait is finished first if it can be, so a later attempt must send it
 	// again. For example, in REST:
 	//
-	//	POST /v1/workers/journal {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "name": "settle", "sleep": {"duration": "60s"}}]}
+	//   POST /v1/workers/journal {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "name": "settle", "sleep": {"duration": "60s"}}]}
 	RecordJournal(context.Context, *connect.Request[v1.RecordJournalRequest]) (*connect.Response[v1.RecordJournalResponse], error)
 	// LoadJournal pages through the journal of a leased execution, without its signals. It fails with failed_precondition if the lease
 	// has ended.
@@ -197,7 +197,7 @@ type JournalServiceHandler interface {
 	// SignalJob is SignalExecution for the scheduled execution of a one-shot job. It fails with failed_precondition for a recurring job,
 	// because a retry could reach another occurrence. For example, in REST:
 	//
-	//	POST /v1/jobs/order-42/signal {"name": "approved", "payloadJson": true}
+	//   POST /v1/jobs/order-42/signal {"name": "approved", "payloadJson": true}
 	SignalJob(context.Context, *connect.Request[v1.SignalJobRequest]) (*connect.Response[v1.SignalJobResponse], error)
 }
 

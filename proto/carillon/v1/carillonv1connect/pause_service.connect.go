@@ -53,7 +53,7 @@ type PauseServiceClient interface {
 	// fails with already_exists if the id has a different rule, or with failed_precondition if the cluster already has
 	// 1,000 rules. For example, in REST:
 	//
-	//	POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
+	//   POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
 	CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error)
 	// GetPauseRule returns a rule. It fails with not_found. In REST, the response body is the rule.
 	GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error)
@@ -136,7 +136,7 @@ type PauseServiceHandler interface {
 	// fails with already_exists if the id has a different rule, or with failed_precondition if the cluster already has
 	// 1,000 rules. For example, in REST:
 	//
-	//	POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
+	//   POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
 	CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error)
 	// GetPauseRule returns a rule. It fails with not_found. In REST, the response body is the rule.
 	GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error)

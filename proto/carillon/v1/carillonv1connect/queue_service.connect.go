@@ -53,7 +53,7 @@ type QueueServiceClient interface {
 	// CreateQueue stores settings for a queue that has none. Repeating it with the same settings returns the same
 	// response; with different settings, it fails with already_exists. For example, in REST:
 	//
-	//	POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
+	//   POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
 	CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error)
 	// GetQueue returns a queue's settings. It fails with not_found if the queue has none. In REST, the response body is
 	// the queue.
@@ -153,7 +153,7 @@ type QueueServiceHandler interface {
 	// CreateQueue stores settings for a queue that has none. Repeating it with the same settings returns the same
 	// response; with different settings, it fails with already_exists. For example, in REST:
 	//
-	//	POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
+	//   POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
 	CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error)
 	// GetQueue returns a queue's settings. It fails with not_found if the queue has none. In REST, the response body is
 	// the queue.

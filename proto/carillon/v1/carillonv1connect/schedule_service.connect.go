@@ -47,7 +47,7 @@ type ScheduleServiceClient interface {
 	// creating a job. It uses the same code as the scheduler. It fails with invalid_argument where CreateJob would,
 	// except that a schedule that fires too often is still shown; see too_often. For example, in REST:
 	//
-	//	POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
+	//   POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
 	PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error)
 	// ListZoneChanges lists the cron jobs whose upcoming times were moved by an update of the time zone data, ordered by
 	// tenant and id within each shard. A job keeps its most recent change until its schedule is replaced. Pages before
@@ -103,7 +103,7 @@ type ScheduleServiceHandler interface {
 	// creating a job. It uses the same code as the scheduler. It fails with invalid_argument where CreateJob would,
 	// except that a schedule that fires too often is still shown; see too_often. For example, in REST:
 	//
-	//	POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
+	//   POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
 	PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error)
 	// ListZoneChanges lists the cron jobs whose upcoming times were moved by an update of the time zone data, ordered by
 	// tenant and id within each shard. A job keeps its most recent change until its schedule is replaced. Pages before

@@ -43,7 +43,7 @@ type StepServiceClient interface {
 	// has none. The lease token authorizes the call, whatever the ancestor's queue. It fails with failed_precondition if the lease
 	// has ended, or is not that of a step with this ancestor. For example, in REST:
 	//
-	//	POST /v1/executions/ID/items {"leaseToken": "TOKEN", "step": "charge", "payloadFormat": "PAYLOAD_FORMAT_JSON"}
+	//   POST /v1/executions/ID/items {"leaseToken": "TOKEN", "step": "charge", "payloadFormat": "PAYLOAD_FORMAT_JSON"}
 	ListItems(context.Context, *connect.Request[v1.ListItemsRequest]) (*connect.Response[v1.ListItemsResponse], error)
 }
 
@@ -83,7 +83,7 @@ type StepServiceHandler interface {
 	// has none. The lease token authorizes the call, whatever the ancestor's queue. It fails with failed_precondition if the lease
 	// has ended, or is not that of a step with this ancestor. For example, in REST:
 	//
-	//	POST /v1/executions/ID/items {"leaseToken": "TOKEN", "step": "charge", "payloadFormat": "PAYLOAD_FORMAT_JSON"}
+	//   POST /v1/executions/ID/items {"leaseToken": "TOKEN", "step": "charge", "payloadFormat": "PAYLOAD_FORMAT_JSON"}
 	ListItems(context.Context, *connect.Request[v1.ListItemsRequest]) (*connect.Response[v1.ListItemsResponse], error)
 }
 

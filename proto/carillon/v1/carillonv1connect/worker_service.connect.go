@@ -53,7 +53,7 @@ type WorkerServiceClient interface {
 	// `wait` for the first execution. An empty response is not an error. The wait also ends if one of the worker's
 	// executions is cancelled. A retry with the same claim_id gets the same leases. For example, in REST:
 	//
-	//	POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
+	//   POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
 	Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error)
 	// Heartbeat extends up to 10,000 leases, in a request of at most 32 MiB, and reports which executions should stop.
 	Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error)
@@ -66,7 +66,7 @@ type WorkerServiceClient interface {
 	// fails with failed_precondition if the token is stale, or with already_exists if the attempt was completed with a
 	// different outcome. For example, in REST:
 	//
-	//	POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
+	//   POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
 	CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error)
 }
 
@@ -154,7 +154,7 @@ type WorkerServiceHandler interface {
 	// `wait` for the first execution. An empty response is not an error. The wait also ends if one of the worker's
 	// executions is cancelled. A retry with the same claim_id gets the same leases. For example, in REST:
 	//
-	//	POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
+	//   POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
 	Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error)
 	// Heartbeat extends up to 10,000 leases, in a request of at most 32 MiB, and reports which executions should stop.
 	Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error)
@@ -167,7 +167,7 @@ type WorkerServiceHandler interface {
 	// fails with failed_precondition if the token is stale, or with already_exists if the attempt was completed with a
 	// different outcome. For example, in REST:
 	//
-	//	POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
+	//   POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
 	CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error)
 }
 

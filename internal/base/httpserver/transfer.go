@@ -166,7 +166,12 @@ func (t *Transfer) Finish() {
 	}
 	_ = t.control.SetReadDeadline(time.Now().Add(maxDrain))
 	// A caller that sends Expect waits to be asked for the body.
-	if r.ContentLength > maxDrainBytes || r.Header.Get("Expect") != "" || t.control.Flush() != nil {
+	if r.ContentLength > maxDrainBytes || r.Header.Get("Expect") != "" {
+		return
+	}
+	// Otherwise net/http would close the body when it sends the header.
+	_ = t.control.EnableFullDuplex()
+	if t.control.Flush() != nil {
 		return
 	}
 	if _, err := io.CopyN(io.Discard, t.body, maxDrainBytes); errors.Is(err, io.EOF) {

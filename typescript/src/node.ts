@@ -1,4 +1,4 @@
-/** The client for Node.js, 20 or newer. */
+/** The client for Node.js. */
 import { hostname } from "node:os";
 import { interceptorsFor } from "./auth.js";
 import { Carillon, parseAddresses, readMaxBytes, type ConnectOptions } from "./client.js";

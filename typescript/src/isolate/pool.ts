@@ -1,6 +1,7 @@
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { Release } from "../attempt-errors.js";
+import { isSingleExecutable } from "../executable.js";
 import type { Execution, ExecutionDelivery } from "../execution.js";
 import { preparations, type Handler } from "../handler.js";
 import { deliveryKey } from "../keys.js";
@@ -9,7 +10,7 @@ import type { SentrySink } from "../sentry.js";
 import { maxTimerMs } from "../timeout.js";
 import { Child, timing } from "./child.js";
 import { childKey } from "./protocol.js";
-import { isSingleExecutable, spawnProcess, spawnThread } from "./spawn.js";
+import { spawnProcess, spawnThread } from "./spawn.js";
 
 /** Options of {@link isolate}. */
 export interface IsolateOptions {

@@ -8,7 +8,6 @@ import (
 	"io"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
@@ -34,10 +33,10 @@ func parseJSON(src *source, document, job func(*node) error) error {
 			return nil
 		case errors.As(err, &syntax):
 			src.consume(src.offset + int64(len(src.window)-len(bytes.TrimLeft(src.window, " \t\r\n,:"))))
-			return &syntaxError{line: src.line, text: "is not valid JSON: " + userinput.DescribeJSONError(err, src.window)}
+			return &syntaxError{line: src.line, text: "is not valid JSON: " + err.Error()}
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			src.consume(src.offset + int64(len(src.window)))
-			return &syntaxError{line: src.line, text: "is not valid JSON: unexpected end of input"}
+			return &syntaxError{line: src.line, text: "is not valid JSON: unexpected end of JSON input"}
 		case err != nil:
 			return err
 		}

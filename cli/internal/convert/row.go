@@ -145,7 +145,7 @@ func (r row) setPayload(job *carillonv1.JobSpec) error {
 	case r[columnPayloadJSON] != "":
 		var b bytes.Buffer
 		if err := json.Compact(&b, []byte(r[columnPayloadJSON])); err != nil {
-			return fmt.Errorf("payload json is not valid JSON: %s", userinput.DescribeJSONError(err, []byte(r[columnPayloadJSON])))
+			return fmt.Errorf("payload json is not valid JSON: %v", err)
 		}
 		job.Payload, job.ContentType = b.Bytes(), "application/json"
 	case r[columnCommand] != "":

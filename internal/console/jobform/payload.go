@@ -52,7 +52,7 @@ func parsePayload(text, format string) ([]byte, error) {
 }
 
 func describeSyntax(syntax *json.SyntaxError, text string) string {
-	return fmt.Sprintf("line %d: %s", lineOf(syntax, text), userinput.DescribeJSONError(syntax, []byte(text)))
+	return fmt.Sprintf("line %d: %v", lineOf(syntax, text), syntax)
 }
 
 // lineOf returns the number of the line of text that has a syntax error.

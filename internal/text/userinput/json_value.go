@@ -127,7 +127,7 @@ func inlinedValue(field protoreflect.FieldDescriptor, raw []byte, _ string) (str
 func CompactJSON(value []byte) ([]byte, error) {
 	var out bytes.Buffer
 	if err := json.Compact(&out, value); err != nil {
-		return nil, fmt.Errorf("is not valid JSON: %s", DescribeJSONError(err, value))
+		return nil, fmt.Errorf("is not valid JSON: %v", err)
 	}
 	return out.Bytes(), nil
 }

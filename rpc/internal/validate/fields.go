@@ -13,7 +13,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
-	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -117,7 +116,7 @@ func (v *Violations) Data(field string, raw []byte, text, jsonText *string) []by
 	if !utf8.ValidString(*jsonText) {
 		v.Add(field+"_json", "is not valid UTF-8")
 	} else if err := json.Compact(&compact, []byte(*jsonText)); err != nil {
-		v.Add(field+"_json", "is not valid JSON: %s", userinput.DescribeJSONError(err, []byte(*jsonText)))
+		v.Add(field+"_json", "is not valid JSON: %v", err)
 	}
 	return compact.Bytes()
 }

@@ -102,8 +102,28 @@ func (t *Transfer) Read(p []byte) (int, error) {
 // Close does nothing. Closing an HTTP/1 body reads the rest of it, which is left to Finish.
 func (t *Transfer) Close() error { return nil }
 
+// WriteHeader sets the response's status.
+func (t *Transfer) WriteHeader(status int) {
+	t.keepBodyOpen()
+	t.ResponseWriter.WriteHeader(status)
+}
+
+// keepBodyOpen lets Finish read the rest of a chunked body. net/http closes such a body when it sends the response's header, unless
+// that header closes the connection.
+func (t *Transfer) keepBodyOpen() {
+	if t.request.ProtoMajor != 1 || t.request.ContentLength >= 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.bodyEnded {
+		t.Header().Set("Connection", "close")
+	}
+}
+
 // Write writes to the response.
 func (t *Transfer) Write(p []byte) (written int, err error) {
+	t.keepBodyOpen()
 	for {
 		if err := t.beginWait(&t.write); err != nil {
 			return written, err
@@ -121,6 +141,7 @@ func (t *Transfer) Write(p []byte) (written int, err error) {
 
 // FlushError sends the buffered part of the response.
 func (t *Transfer) FlushError() error {
+	t.keepBodyOpen()
 	if err := t.beginWait(&t.write); err != nil {
 		return err
 	}
@@ -164,14 +185,10 @@ func (t *Transfer) Finish() {
 	if r.ProtoMajor != 1 || t.bodyEnded {
 		return
 	}
+	t.keepBodyOpen()
 	_ = t.control.SetReadDeadline(time.Now().Add(maxDrain))
 	// A caller that sends Expect waits to be asked for the body.
-	if r.ContentLength > maxDrainBytes || r.Header.Get("Expect") != "" {
-		return
-	}
-	// Otherwise net/http would close the body when it sends the header.
-	_ = t.control.EnableFullDuplex()
-	if t.control.Flush() != nil {
+	if r.ContentLength > maxDrainBytes || r.Header.Get("Expect") != "" || t.control.Flush() != nil {
 		return
 	}
 	if _, err := io.CopyN(io.Discard, t.body, maxDrainBytes); errors.Is(err, io.EOF) {

@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,7 +31,7 @@ func parseJSON(src *source, document, job func(*node) error) error {
 		case err == io.EOF:
 			return nil
 		case errors.As(err, &syntax):
-			src.consume(src.offset + int64(len(src.window)-len(bytes.TrimLeft(src.window, " \t\r\n,:"))))
+			src.consume(min(max(syntax.Offset-1, src.offset), src.offset+int64(len(src.window))))
 			return &syntaxError{line: src.line, text: "is not valid JSON: " + err.Error()}
 		case errors.Is(err, io.ErrUnexpectedEOF):
 			src.consume(src.offset + int64(len(src.window)))

@@ -89,6 +89,5 @@ test("the package is packed and installed without Go or make, and runs a job out
   await writeFile(join(app, "package.json"), '{"private": true}');
   const flags = ["--strict", "--module", "commonjs", "--target", "es2022", "--typeRoots", resolve("node_modules/@types"), "--types", "node"];
   await run(resolve("node_modules/.bin/tsc"), [...flags, "worker.ts"], { cwd: app });
-  const likeOlderVersions = ["--no-experimental-require-module"].filter((flag) => process.allowedNodeEnvironmentFlags.has(flag));
-  await runsJobs("compiled to CommonJS", join(app, "worker.js"), { NODE_OPTIONS: likeOlderVersions.join() });
+  await runsJobs("compiled to CommonJS", join(app, "worker.js"), { NODE_OPTIONS: "--no-experimental-require-module" });
 });

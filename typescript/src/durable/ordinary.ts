@@ -32,7 +32,7 @@ const requestTypes = new Set([
   "TCPCONNECTWRAP",
 ]);
 const minPruneSize = 64;
-/** Versions of Node.js that know this option of a hook then spend nothing on promises. */
+/** With this option, a hook costs nothing for promises. */
 const withoutPromises: object = { trackPromises: false };
 
 /** The ids of the observed requests that have not called back. */

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 )
@@ -20,7 +21,11 @@ func (n network) serve(t *testing.T, store string, server *http.Server) {
 	listener := testnet.Listen()
 	n[addressOf(store)] = listener
 	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.Close() })
+	t.Cleanup(func() {
+		_ = server.Close()
+		// net/http sleeps before it closes a connection with an unread body, and a bubble's clock stops when its test ends.
+		time.Sleep(time.Second)
+	})
 	synctest.Wait()
 }
 

@@ -72,8 +72,16 @@ func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
 		if isDurable(e) {
 			j := in.journal(fsm.ExecutionID(e))
 			j.lease = e.CloneVT()
-			in.checkJournal(j)
 			in.checkCleanupLease(j)
+		}
+	}
+}
+
+// checkLeasedJournals checks J1 for new leases. It must follow the entry's events, because one of those may have requeued a child.
+func (in *entry) checkLeasedJournals(leases []*storagev1.Execution) {
+	for _, e := range leases {
+		if isDurable(e) {
+			in.checkJournal(in.journal(fsm.ExecutionID(e)))
 		}
 	}
 }

@@ -250,6 +250,7 @@ func (in *entry) afterEvents(cmd *storagev1.Command, r fsm.Result, rows fsm.Read
 			in.c.count(StaleRefused)
 		}
 	}
+	in.checkLeasedJournals(r.Leases)
 	in.taskStarted(cmd.StartTask, rows)
 	in.taskStepped(r.Task)
 	in.repaired(cmd, r, rows)

@@ -123,6 +123,13 @@ func TestASealedParentsLeaderDoesNotPostponeTheLeasesOfItsChildren(t *testing.T)
 	}
 }
 
+// With this seed, one log entry requeues a failed child and leases its parent.
+func TestAParentCanBeLeasedInTheEntryThatRequeuesItsChild(t *testing.T) {
+	if _, err := Run(configOf(392257036132)); err != nil {
+		t.Error(err)
+	}
+}
+
 // explore runs consecutive seeds until SIM_FOR has passed.
 func explore(t *testing.T, run func(seed uint64)) {
 	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))

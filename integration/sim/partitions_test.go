@@ -41,6 +41,7 @@ func TestPartialPartitions(t *testing.T) {
 			run(seed + 1)
 		}
 		run(602001536216) // two of five nodes are cut off, and their workers must move
+		run(778023591347) // a path changes while the response to a completion is on its way
 	}
 }
 
@@ -173,9 +174,16 @@ func (r *partitionRun) runJobThrough(n *node) {
 		return len(leases) == 1
 	})
 	r.require(n, "complete", func(ctx context.Context) bool {
-		return do(ctx, &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{{
+		done := &storagev1.Completion{
 			ExecutionId: fsm.ExecutionID(leases[0]), Fencing: leases[0].Fencing, Worker: "w", Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
-		}}}})
+		}
+		// Like the API, a retry looks up an execution whose lease has ended, in order to get the original result.
+		if leader := r.byStore(n.routing.leader(shard)); leader != nil {
+			if e, key, ok := fsm.Find(leader.rows(shard), done.ExecutionId); ok && e.Fencing != done.Fencing {
+				done.Hint = key
+			}
+		}
+		return do(ctx, &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{done}}})
 	})
 }
 

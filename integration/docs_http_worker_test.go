@@ -3,6 +3,7 @@ package integration
 import (
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -92,6 +93,23 @@ func TestShellWorkerRetriesWhileTheServerIsDown(t *testing.T) {
 	if attempt != 1 {
 		t.Errorf("the job succeeded in attempt %d, want the first", attempt)
 	}
+}
+
+func TestShellWorkerFinishesItsLastClaimAfterSIGTERM(t *testing.T) {
+	parallel(t)
+	r, worker := startShellWorker(t, "cat")
+	await(t, "the worker is waiting in a claim", func() bool { return strings.Contains(r.types("carillon workers list"), "shell-") })
+	if err := worker.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+
+	r.create(&carillonv1.JobSpec{Id: "job", Queue: "shout"})
+	r.advanceBy(time.Millisecond)
+	code := worker.ends()
+	if code != 0 {
+		t.Fatalf("the worker exited with %d, want 0", code)
+	}
+	r.ends("job", succeededState)
 }
 
 // startShellWorker starts a server with a virtual clock, and the guide's worker with a program that runs the given shell commands.

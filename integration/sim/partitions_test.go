@@ -177,11 +177,8 @@ func (r *partitionRun) runJobThrough(n *node) {
 		done := &storagev1.Completion{
 			ExecutionId: fsm.ExecutionID(leases[0]), Fencing: leases[0].Fencing, Worker: "w", Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
 		}
-		// Like the API, a retry looks up an execution whose lease has ended, in order to get the original result.
 		if leader := r.byStore(n.routing.leader(shard)); leader != nil {
-			if e, key, ok := fsm.Find(leader.rows(shard), done.ExecutionId); ok && e.Fencing != done.Fencing {
-				done.Hint = key
-			}
+			leader.addHint(shard, done)
 		}
 		return do(ctx, &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{done}}})
 	})

@@ -206,14 +206,22 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 func (w *crew) completion(j job, done *storagev1.Completion) func(*node) *storagev1.Command {
 	return func(n *node) *storagev1.Command {
 		item, shard := done.CloneVT(), w.c.home(j)
-		switch live, key, ok := fsm.Find(n.rows(shard), done.ExecutionId); {
-		case ok && live.Fencing != done.Fencing:
-			item.Hint = key
-		case !ok && n.leads(shard) && fsm.ReadMeta(n.rows(shard)).GetFencing() >= done.Fencing:
+		isFound := n.addHint(shard, item)
+		if !isFound && n.leads(shard) && fsm.ReadMeta(n.rows(shard)).GetFencing() >= done.Fencing {
 			return nil // The execution has been purged, or its history has expired.
 		}
 		return &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}}
 	}
+}
+
+// addHint looks up a completion's execution as the API does, and reports whether it exists. If its lease has ended, the hint lets a
+// retry get the original result.
+func (n *node) addHint(shard uint32, done *storagev1.Completion) bool {
+	e, key, ok := fsm.Find(n.rows(shard), done.ExecutionId)
+	if ok && e.Fencing != done.Fencing {
+		done.Hint = key
+	}
+	return ok
 }
 
 // beat sends heartbeats for an execution for as long as it runs.

@@ -42,6 +42,7 @@ func TestPartialPartitions(t *testing.T) {
 		}
 		run(602001536216) // two of five nodes are cut off, and their workers must move
 		run(778023591347) // a path changes while the response to a completion is on its way
+		run(806585291213) // two followers split the vote
 	}
 }
 

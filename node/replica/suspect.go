@@ -20,7 +20,7 @@ const candidacyTries = 8
 const timeoutTries = 3
 
 // voteTimeout is how many StaggerIntervals a candidate waits for votes before it campaigns again. A vote takes a sync
-// on each side.
+// on each side. Later candidates in the order wait longer, so that two which have split the vote do not retry together.
 const voteTimeout = 4
 
 // suspects are the stores that are suspected to be dead or stuck. Only elections changes the set.
@@ -128,7 +128,7 @@ func (e *elections) stagger() {
 		e.scheduled--
 		switch {
 		case r.soft.Lead != raft.None:
-		case r.soft.RaftState == raft.StateCandidate && r.voteWait < voteTimeout:
+		case r.soft.RaftState == raft.StateCandidate && r.voteWait < voteTimeout+e.candidacyOrder(r):
 			r.voteWait++
 			e.scheduleCandidacy(r, 1) // votes may still arrive
 		default:

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 )
 
 // followers are the members that follow in shard 1, by their replicas' ids.
@@ -198,6 +199,33 @@ func TestDrainLeavesNoLeadership(t *testing.T) {
 		if got := c.leader(shard); got != c.members[2] {
 			t.Fatal(fmt.Sprintf("shard %d went not to the store that is not suspect:", shard), c.describe())
 		}
+	}
+}
+
+// The second follower detects the failure one interval before the first, so both campaign at once and split the vote.
+func TestCandidatesThatSplitTheVoteDoNotRetryTogether(t *testing.T) {
+	c := calmCluster(t, 19, 0)
+	leader, followers := c.followers()
+	c.isolate(leader)
+	for range 5 {
+		c.round() // Its earlier messages arrive.
+	}
+	term := followers[0].core.replicas.byID[1].hard.term
+	followers[1].core.Suspect(leader.name, true)
+	c.round()
+	followers[1].core.Stagger()
+	followers[0].core.Suspect(leader.name, true)
+	for range time.Second / StaggerInterval {
+		for range 10 {
+			c.round()
+		}
+		for _, m := range followers {
+			m.core.Stagger()
+		}
+	}
+	first := followers[0].core.replicas.byID[1]
+	if first.lead == nil || first.lead.term != term+2 {
+		t.Fatalf("want the first follower to lead at term %d, after one split vote:%s", term+2, c.describe())
 	}
 }
 

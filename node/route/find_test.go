@@ -132,8 +132,9 @@ func TestWhatADeposedLeaderHasLeasedIsDelivered(t *testing.T) {
 	}
 }
 
-// The answer is lost, and when the call is made once more the shard has moved with its leases.
-func TestLeasesAreFoundThatMovedBetweenTwoCalls(t *testing.T) {
+// The response is lost, and the shard has since moved with its leases. The old leader has other work, but a claim that took it could own
+// more leases than it can return.
+func TestLeasesAreFoundThatMovedAfterALostResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, a, b, other := three(t)
 		b.work.add(2, "q", 3)
@@ -141,13 +142,15 @@ func TestLeasesAreFoundThatMovedBetweenTwoCalls(t *testing.T) {
 		b.work.onTake = func() {
 			b.work.mu.Lock()
 			moved := b.work.leases
-			b.work.leases = map[string][]*storagev1.Execution{}
+			b.work.leases, b.work.onTake = map[string][]*storagev1.Execution{}, nil
 			b.work.mu.Unlock()
 			other.work.mu.Lock()
 			other.work.leases = moved
 			other.work.mu.Unlock()
 			a.work.addQuietly(1, "q", 20)
+			b.work.addQuietly(3, "q", 20)
 			c.lead(2, "c")
+			c.lead(3, "b")
 			b.restoreAfterThis()
 		}
 		got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))

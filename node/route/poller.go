@@ -470,8 +470,8 @@ func without(names, others []string) (list []string) {
 	return list
 }
 
-// askPeer polls another leader, through a third node if the leader is suspected. If the response is lost, the call is repeated
-// once, which returns the same leases.
+// askPeer polls another leader, through a third node if the leader is suspected. A call whose response is lost is not repeated:
+// the shard with its leases may have a new leader by now, and the old one would then grant more leases than the claim can return.
 func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest, position int) (*clusterv1.PollResponse, error) {
 	via := p.via(store)
 	peer, err := p.reachable(via)
@@ -491,15 +491,6 @@ func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollReq
 		WaitMs: req.Wait.Milliseconds(), Position: uint32(position),
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)
-	var unavailable *shard.Unavailable
-	if errors.As(err, &unavailable) && unavailable.Ambiguous {
-		ambiguous := unavailable
-		msg.WaitMs = 0
-		if res, err = call(ctx, peer, peer.client.Poll, msg); err != nil {
-			return nil, ambiguous
-		}
-		res.InDoubt = true // A shard that served the first call may have a new leader by now.
-	}
 	switch {
 	case err != nil:
 		return nil, err

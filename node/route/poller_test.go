@@ -468,7 +468,7 @@ func TestARetriedClaimGetsTheSameLeases(t *testing.T) {
 	}
 }
 
-func TestAPollWhoseAnswerIsLostIsMadeOnceMore(t *testing.T) {
+func TestAPollWhoseResponseIsLostFindsItsLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _ := three(t)
 		b.work.add(2, "q", 3)
@@ -491,8 +491,8 @@ func TestAPollWhoseAnswerIsLostIsMadeOnceMore(t *testing.T) {
 	})
 }
 
-// A leader that dies with the answers to both tries may have leased something: the caller is not told that there is nothing, but
-// to ask again, and then gets the leases.
+// A leader whose responses are all lost may have leased something. The caller gets an error instead of an empty response, and its
+// retry gets the leases.
 func TestAPollInDoubtIsNotAnsweredWithNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _ := three(t)

@@ -110,7 +110,9 @@ func (in *entry) repaired(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader)
 	if slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return !item.Duplicate }) {
 		in.c.count(RowsRepaired)
 	}
-	if isConsistent(rows) {
+	// A count of usage that began before the damage brings it into the counters when it is applied.
+	isCountingUsage := len(fsm.UsageBefore(rows, always).GetItems()) > 0
+	if isConsistent(rows) && !isCountingUsage {
 		s.damage[len(s.damage)-1].to = s.index
 	}
 }

@@ -19,8 +19,8 @@ const candidacyTries = 8
 // timeout fires every one to two seconds.
 const timeoutTries = 3
 
-// voteTimeout is how many StaggerIntervals a candidate waits for votes before it campaigns again. A vote takes a sync
-// on each side. Later candidates in the order wait longer, so that two which have split the vote do not retry together.
+// voteTimeout is how many StaggerIntervals the first candidate waits for votes before it campaigns again. A vote takes a
+// sync on each side. Later candidates in the order wait longer, so that two which have split the vote do not retry together.
 const voteTimeout = 4
 
 // suspects are the stores that are suspected to be dead or stuck. Only elections changes the set.

@@ -101,6 +101,11 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 		return nil, err
 	}
 	others := f.others()
+	for _, store := range f.asked { // A store that has just become leader may not be in Leaders yet.
+		if !slices.Contains(others, store) {
+			others = append(others, store)
+		}
+	}
 	found := make([]*clusterv1.HeldResponse, len(others))
 	p.env.Parallel(len(others), func(i int) {
 		var err error

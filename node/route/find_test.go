@@ -160,6 +160,24 @@ func TestLeasesAreFoundThatMovedAfterALostResponse(t *testing.T) {
 	})
 }
 
+// A hint can come from a new leader that this node does not know as one yet, while the deposed leader still reports on the shard.
+func TestLeasesAreFoundAtAHintingStoreAfterALostResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, a, _, other := three(t)
+		c.lead(3, "b")
+		other.leads[3] = true
+		other.work.addQuietly(3, "q", 2)
+		other.dropAnswers = true
+		other.work.onTake = other.restoreAfterThis
+		a.poller.hints.want([]string{"q"})
+		a.poller.Hinted("c", []string{"q"})
+		got, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))
+		if err != nil || len(got) != 2 {
+			t.Errorf("got %v and the error %v, want both jobs", jobs(got), err)
+		}
+	})
+}
+
 // A cancel ends its worker's long poll with an answer, after which the worker would make another claim.
 func TestAClaimThatIsInterruptedInDoubtStaysOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -166,6 +166,7 @@ func TestLeasesAreFoundAtAHintingStoreAfterALostResponse(t *testing.T) {
 		c, a, _, other := three(t)
 		c.lead(3, "b")
 		other.leads[3] = true
+		a.poller.cfg.Leaders = func() []string { return []string{"a", "b", "b"} }
 		other.work.addQuietly(3, "q", 2)
 		other.dropAnswers = true
 		other.work.onTake = other.restoreAfterThis

@@ -170,8 +170,9 @@ func TestImportReadsNoFurtherThanTheServerTakes(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		// A deadline would also reach the server, whose timeout could then come first.
+		ctx, interrupt := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, interrupt)
 		in := new(endless)
 		got := session(ctx, server, []string{"jobs", "import", "-", "--timeout", "1m"}, in)
 		if !strings.HasSuffix(got, "exit 130\n") {

@@ -77,7 +77,15 @@ func (w *crew) repairShard(shard uint32) {
 	if len(d.Rows) == 0 {
 		repair.Recount = d.Recount
 	}
-	c.after(c.between(millisecond, 200*millisecond), func() { w.send(shard, &storagev1.Command{Repair: repair}, again) })
+	// A repair runs in a node, so its diagnosis never reaches a cluster that is restored in the meantime.
+	restores := c.report.Count(Restored)
+	build := func(*node) *storagev1.Command {
+		if c.report.Count(Restored) != restores {
+			return nil
+		}
+		return &storagev1.Command{Repair: repair.CloneVT()}
+	}
+	c.after(c.between(millisecond, 200*millisecond), func() { w.ask(shard, build, again) })
 }
 
 // damagedRanges are the ranges of log indexes, without their ends, at which a shard's rows may be inconsistent.

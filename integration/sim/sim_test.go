@@ -130,6 +130,13 @@ func TestAParentCanBeLeasedInTheEntryThatRequeuesItsChild(t *testing.T) {
 	}
 }
 
+// With this seed, the cluster is restored between the diagnosis of a miscounted shard and its repair.
+func TestADiagnosisDoesNotOutliveItsCluster(t *testing.T) {
+	if _, err := Run(configOf(625228717803)); err != nil {
+		t.Error(err)
+	}
+}
+
 // explore runs consecutive seeds until SIM_FOR has passed.
 func explore(t *testing.T, run func(seed uint64)) {
 	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))

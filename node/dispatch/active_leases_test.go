@@ -34,6 +34,25 @@ func TestHeldFindsLeasesAndTakesNone(t *testing.T) {
 	})
 }
 
+// The connection of the first call has broken, and the leader has not noticed. A lease granted after the lookup would reach no worker.
+func TestHeldEndsTheClaimsOpenPoll(t *testing.T) {
+	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
+		w.create(numbered(1, job{in: 5 * time.Second})...)
+		granted := make(chan int)
+		go func() { granted <- len(w.poll("c", 1, time.Minute)) }()
+		time.Sleep(time.Second)
+		if held, shards, err := w.d.Held("c"); err != nil || len(held) != 0 || len(shards) != 1 {
+			t.Fatalf("the lookup found %v in shards %v, with error %v", ids(held), shards, err)
+		}
+		if n := <-granted; n != 0 {
+			t.Errorf("the poll got %d leases after the lookup had reported none", n)
+		}
+		if got := w.poll("c", 1, time.Minute); len(got) != 1 {
+			t.Errorf("a new poll of the claim got %d leases, want 1", len(got))
+		}
+	})
+}
+
 // A lease is applied, and its leadership ends before it hears of it.
 func TestAPollEndsInDoubtWithItsLeadership(t *testing.T) {
 	cfg := dispatch.Config{IsAmbiguous: func(err error) bool { return errors.Is(err, errLost) }}

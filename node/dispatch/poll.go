@@ -186,7 +186,8 @@ func (d *Dispatcher) leave(p *polls.Poll) {
 }
 
 // Held returns the active leases of a claim in the shards led here, without granting new ones. A retried poll collects
-// them from every leader before it claims anything new. From then on, no call with this claim id releases them.
+// them from every leader before it claims anything new. From then on, no call with this claim id releases them. Held also
+// ends a poll of the claim that is still waiting, because its caller may be gone and would miss a later lease.
 //
 // shards lists the shards for which the result is complete: the claim has no other lease there, and none in flight. The
 // executions are shared and must not be modified.
@@ -195,6 +196,9 @@ func (d *Dispatcher) Held(claimID string) (leases []*storagev1.Execution, shards
 	active := d.leases.Of(claimID)
 	d.leases.MarkShared(claimID)
 	p := d.polls.Find(claimID)
+	if p != nil {
+		d.polls.Close(p, d.cfg.Clock())
+	}
 	for _, sh := range d.shards.led {
 		if sh.ready && !sh.ambiguous && (p == nil || p.Reserved() == 0 || sh.round == nil) {
 			shards = append(shards, sh.id)

@@ -118,7 +118,7 @@ func (in *entry) repaired(cmd *storagev1.Command, r fsm.Result, rows fsm.Reader)
 	if slices.ContainsFunc(r.Items, func(item fsm.Item) bool { return !item.Duplicate }) {
 		in.c.count(RowsRepaired)
 	}
-	// A count of usage that began before the damage brings it into the counters when it is applied.
+	// A usage count that is still in progress can make the counters wrong again when it is applied after the repair.
 	isCountingUsage := len(fsm.UsageBefore(rows, always).GetItems()) > 0
 	if isConsistent(rows) && !isCountingUsage {
 		s.damage[len(s.damage)-1].to = s.index

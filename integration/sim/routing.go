@@ -249,6 +249,7 @@ func (l local) Offers(queues []string) []string { return l.n.dispatcher.real.Off
 func (l local) Held(claimID string) ([]*storagev1.Execution, []uint32, error) {
 	leases, shards, err := l.n.dispatcher.real.Held(claimID)
 	l.n.exitOn(err)
+	l.n.dispatcher.look()
 	for _, shard := range shards {
 		if l.n.leaderships[shard].term < l.n.c.model.shards[shard].term {
 			l.n.c.claims.excuse(claimID) // A deposed leader does not know what its successor has leased.

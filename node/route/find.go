@@ -91,6 +91,9 @@ func distinct(leases []*storagev1.Execution) []*storagev1.Execution {
 }
 
 // queryLeases asks all reachable leaders, concurrently, for the live leases of the claim.
+//
+// It also asks the other stores that the call has polled, because one may be a new leader that is not in Leaders yet. Such a store
+// may just as well be a deposed leader, so its leases count but its shards do not.
 func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 	p := f.p
 	if p.cutOff() {
@@ -101,7 +104,8 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 		return nil, err
 	}
 	others := f.others()
-	for _, store := range f.asked { // A store that has just become leader may not be in Leaders yet.
+	leaders := len(others)
+	for _, store := range f.asked {
 		if !slices.Contains(others, store) {
 			others = append(others, store)
 		}
@@ -113,8 +117,11 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 			p.log.Debug("cannot query a leader for the leases of a claim", slog.String("store", others[i]), slog.Any("error", err))
 		}
 	})
-	for _, res := range found {
-		leases, shards = append(leases, res.GetExecutions()...), append(shards, res.GetShards()...)
+	for i, res := range found {
+		leases = append(leases, res.GetExecutions()...)
+		if i < leaders {
+			shards = append(shards, res.GetShards()...)
+		}
 	}
 	return &clusterv1.HeldResponse{Executions: leases, Shards: shards}, f.ctx.Err()
 }

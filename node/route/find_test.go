@@ -179,6 +179,21 @@ func TestLeasesAreFoundAtAHintingStoreAfterALostResponse(t *testing.T) {
 	})
 }
 
+// A store that the claim polled may have been replaced since without knowing it, so it must not report for its successor.
+func TestOnlyKnownLeadersReportOnTheirShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, a, _, deposed := three(t)
+		c.lead(3, "a")
+		a.leads[3], deposed.leads[3] = false, true
+		a.poller.cfg.Leaders = func() []string { return []string{"a", "b", "a"} }
+		call := &pollCall{p: a.poller, ctx: t.Context(), req: new(poll("c1", 5, 0)), asked: []string{"c"}}
+		found, err := call.queryLeases()
+		if got := slices.Sorted(slices.Values(found.GetShards())); err != nil || !slices.Equal(got, []uint32{1, 2}) {
+			t.Errorf("shards %v reported, with the error %v; want 1 and 2", got, err)
+		}
+	})
+}
+
 // A cancel ends its worker's long poll with an answer, after which the worker would make another claim.
 func TestAClaimThatIsInterruptedInDoubtStaysOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

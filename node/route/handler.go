@@ -327,7 +327,7 @@ func releaseIfUndelivered(ctx context.Context, release func([]*storagev1.Executi
 	}
 }
 
-// Held returns the live leases of a claim. It grants none, so nothing is released if the response is lost.
+// Held returns the live leases of a claim and ends its open poll. It grants none, so nothing is released if the response is lost.
 func (s *server) Held(
 	ctx context.Context, call *connect.Request[clusterv1.HeldRequest],
 ) (*connect.Response[clusterv1.HeldResponse], error) {

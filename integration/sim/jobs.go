@@ -15,6 +15,8 @@ type jobModel struct {
 	queue string
 	// uniqueKey is the id prefix of its unique key, if it has one.
 	uniqueKey string
+	// keyQueue is the queue in which it last took that key. An update that changes the job's queue does not take the key there.
+	keyQueue string
 	// created and changed are the numbers of the entries that created the job and that last updated or deleted it.
 	created, changed int
 	// run is the latest scheduled execution, which for a one-shot job is the only one. It is nil until the job has fired.

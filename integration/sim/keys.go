@@ -59,7 +59,7 @@ func (in *entry) takeKey(j *jobModel) {
 		return
 	}
 	if create.UniqueKey != "" {
-		j.uniqueKey = create.JobId
+		j.uniqueKey, j.keyQueue = create.JobId, j.queue
 		in.requireKeyFree(j, in.s.revived[j.uniqueKey+j.queue])
 	}
 	old := in.s.keyHolders[create.JobId]
@@ -77,6 +77,7 @@ func (in *entry) takeKey(j *jobModel) {
 // retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key.
 func (in *entry) retakeKey(j *jobModel) {
 	if j.uniqueKey != "" && in.level >= 3 {
+		j.keyQueue = j.queue
 		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey+j.queue])
 		in.s.revived[j.uniqueKey+j.queue] = j
 	}
@@ -84,7 +85,8 @@ func (in *entry) retakeKey(j *jobModel) {
 
 func (in *entry) requireKeyFree(j *jobModel, others ...*jobModel) {
 	for _, other := range others {
-		if other != nil && other != j && !other.deleted && other.queue == j.queue && !other.finishedBy(in.number) {
+		hasKey := other != nil && other != j && other.queue == j.queue && other.keyQueue == j.queue
+		if hasKey && !other.deleted && !other.finishedBy(in.number) {
 			in.c.fail("K1: shard %d: key %s has two unfinished jobs, %+v and %+v", in.shard, j.uniqueKey, j, other)
 		}
 	}

@@ -137,6 +137,13 @@ func TestADiagnosisDoesNotOutliveItsCluster(t *testing.T) {
 	}
 }
 
+// With this seed, a dead letter is requeued to a queue to which an update has moved a newer job with the same unique key.
+func TestAnUpdatedJobDoesNotHoldItsKeyInItsNewQueue(t *testing.T) {
+	if _, err := Run(configOf(515263577202)); err != nil {
+		t.Error(err)
+	}
+}
+
 // explore runs consecutive seeds until SIM_FOR has passed.
 func explore(t *testing.T, run func(seed uint64)) {
 	length, err := time.ParseDuration(os.Getenv("SIM_FOR"))

@@ -54,7 +54,7 @@ func TestDrillAGracefulStopFailsNoCallThroughAnotherNode(t *testing.T) {
 	if os.Getenv("CARILLON_DRILL") == "" {
 		t.Skip("on an overloaded machine a handover can outlast the second that calls wait for it; make drills runs this")
 	}
-	parallel(t)
+	// It does not run in parallel, because the other drills overload the machine.
 	f := startFleet(t, 3, "--shards", "4")
 	entry, leaving := f.nodes[0], f.nodes[1]
 	for range 5 {

@@ -1,6 +1,7 @@
 """Lingering, the checks before a function is called, and what a replay repeats."""
 
 import threading
+import time
 import uuid
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -124,8 +125,10 @@ def test_a_function_runs_after_the_first_lease_length_only_if_the_lease_was_rene
 
     @app.task(lease=1 if is_lost else 3, retry=carillon.Retry(max_attempts=1, max_lost=1))
     def frozen():
+        began = time.monotonic()
         current().run("first", int)
         eventually(lambda: job.state() == "dead" if is_lost else len(proxy.bodies("Heartbeat")) > 3)
+        eventually(lambda: time.monotonic() - began > 1)  # The worker counts the lease from its arrival, which can be late.
         thawed.set()
         try:
             current().run("second", ran.append, "second")

@@ -71,6 +71,7 @@ const (
 const (
 	JobFeaturesLevel    = bound.JobFeaturesLevel
 	MaxLevel            = bound.MaxLevel
+	SafeDefaultsLevel   = bound.SafeDefaultsLevel
 	AuditLevel          = bound.AuditLevel
 	ShortRetentionLevel = bound.ShortRetentionLevel
 	// ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.

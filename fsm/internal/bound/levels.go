@@ -11,9 +11,12 @@ const JobFeaturesLevel = 2
 // its replicas support the new one.
 //
 // Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 to
-// 4 are released and never change. Level 5 is open: it takes every change of behaviour
+// 5 are released and never change. Level 6 is open: it takes every change of behaviour
 // until the next release.
-const MaxLevel = 5
+const MaxLevel = 6
+
+// SafeDefaultsLevel is the level from which the defaults of version 0.6.0 apply to new jobs, executions and requests.
+const SafeDefaultsLevel = 6
 
 // RecoveryLevel is the level from which:
 //

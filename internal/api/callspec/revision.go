@@ -12,7 +12,7 @@ import (
 )
 
 // Revision is the revision of the API that this build understands. Every release has its own, starting with 1.
-const Revision = 5
+const Revision = 6
 
 // Need says that a request needs a server of at least some revision.
 type Need struct {

@@ -12,7 +12,7 @@ import (
 // Source is the version of this source tree. It ends in "-dev", except in the commit of a release.
 // The script packaging/version reads it, and a test checks that the packages repeat it.
 // docs/reference/compatibility.md says how to raise it.
-const Source = "0.5.0-dev"
+const Source = "0.6.0-dev"
 
 const modulePath = "github.com/carillon-scheduler/carillon"
 

@@ -96,8 +96,13 @@ type WaitJobRequest struct {
 	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	// The form in which to return the result. Default: bytes.
 	PayloadFormat PayloadFormat `protobuf:"varint,4,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The job's incarnation, from its receipt. The call fails with not_found if another job now has the id. 0 skips the check.
+	Incarnation uint64 `protobuf:"varint,120,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// If a newer job with the same debounce key replaces the job, wait for that one and return its execution. The SDKs and the command
+	// line set it when they wait for a result. Default: true in REST, and otherwise false.
+	FollowReplacements *bool `protobuf:"varint,121,opt,name=follow_replacements,json=followReplacements,proto3,oneof" json:"follow_replacements,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *WaitJobRequest) Reset() {
@@ -158,10 +163,24 @@ func (x *WaitJobRequest) GetPayloadFormat() PayloadFormat {
 	return PayloadFormat_PAYLOAD_FORMAT_UNSPECIFIED
 }
 
+func (x *WaitJobRequest) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *WaitJobRequest) GetFollowReplacements() bool {
+	if x != nil && x.FollowReplacements != nil {
+		return *x.FollowReplacements
+	}
+	return false
+}
+
 // WaitJobResponse is the job's execution at the end of the wait.
 type WaitJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the execution is in a final state. If it is not, call again.
+	// Whether the execution is in a final state. If it is not, call again, with the execution's job_id and incarnation if there is one.
 	Finished bool `protobuf:"varint,1,opt,name=finished,proto3" json:"finished,omitempty"`
 	// The execution, with its result or error. Unset if the job has none yet, because it is paused.
 	Execution     *Execution `protobuf:"bytes,2,opt,name=execution,proto3" json:"execution,omitempty"`
@@ -1202,12 +1221,15 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ecarillon/v1/task_figures.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x01\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ecarillon/v1/task_figures.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"c\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12*\n" +
+	"\vincarnation\x18x \x01(\x04B\bڙ*\x04\b\x06\x10\x01R\vincarnation\x12>\n" +
+	"\x13follow_replacements\x18y \x01(\bB\bڙ*\x04\b\x06\x10\x01H\x00R\x12followReplacements\x88\x01\x01B\x16\n" +
+	"\x14_follow_replacements\"c\n" +
 	"\x0fWaitJobResponse\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\x124\n" +
 	"\texecution\x18\x02 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"^\n" +
@@ -1427,6 +1449,7 @@ func file_carillon_v1_activity_service_proto_init() {
 	file_carillon_v1_options_proto_init()
 	file_carillon_v1_task_figures_proto_init()
 	file_carillon_v1_throughput_proto_init()
+	file_carillon_v1_activity_service_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

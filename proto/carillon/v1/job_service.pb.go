@@ -1779,8 +1779,10 @@ type DeleteJobRequest struct {
 	// The idempotency key, at most 128 bytes. For at least 24 h, a retry with the same key gets the same response, and
 	// reusing the key with a different body fails with already_exists. Without a key, a retry is a new request.
 	IdempotencyKey string `protobuf:"bytes,4,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The job's incarnation, from its receipt. The call fails with not_found if another job now has the id. 0 skips the check.
+	Incarnation   uint64 `protobuf:"varint,120,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteJobRequest) Reset() {
@@ -1839,6 +1841,13 @@ func (x *DeleteJobRequest) GetIdempotencyKey() string {
 		return x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *DeleteJobRequest) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 // DeleteJobResponse is the job as its tombstone.
@@ -2840,12 +2849,13 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"stopped_by\x18\x05 \x03(\tR\tstoppedBy\"6\n" +
 	"\fSkippedCount\x12\x10\n" +
 	"\x03why\x18\x01 \x01(\tR\x03why\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"\x8e\x01\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\xb8\x01\n" +
 	"\x10DeleteJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12)\n" +
 	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\x12'\n" +
-	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\"7\n" +
+	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x12(\n" +
+	"\vincarnation\x18x \x01(\x04B\x06ڙ*\x02\b\x06R\vincarnation\"7\n" +
 	"\x11DeleteJobResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"d\n" +
 	"\x11TriggerJobRequest\x12\x0e\n" +

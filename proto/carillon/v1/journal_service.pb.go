@@ -1933,7 +1933,9 @@ type SignalJobRequest struct {
 	// An alternative to payload: JSON text; in REST, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,5,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
 	// The tenant. Default: "default".
-	Tenant        string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// The job's incarnation, from its receipt. The call fails with not_found if another job now has the id. 0 skips the check.
+	Incarnation   uint64 `protobuf:"varint,120,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2008,6 +2010,13 @@ func (x *SignalJobRequest) GetTenant() string {
 		return x.Tenant
 	}
 	return ""
+}
+
+func (x *SignalJobRequest) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 // SignalJobResponse is the receipt of a signal.
@@ -2224,14 +2233,15 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x17SignalExecutionResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"createTime\"\xda\x01\n" +
+	"createTime\"\x84\x02\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12&\n" +
 	"\fpayload_text\x18\x04 \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
 	"\fpayload_json\x18\x05 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x12\x16\n" +
-	"\x06tenant\x18\x06 \x01(\tR\x06tenantB\x0f\n" +
+	"\x06tenant\x18\x06 \x01(\tR\x06tenant\x12(\n" +
+	"\vincarnation\x18x \x01(\x04B\x06ڙ*\x02\b\x06R\vincarnationB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_json\"s\n" +
 	"\x11SignalJobResponse\x12!\n" +

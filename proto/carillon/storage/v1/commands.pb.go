@@ -2159,8 +2159,10 @@ type DeleteJob struct {
 	Hash            []byte                 `protobuf:"bytes,4,opt,name=hash,proto3" json:"hash,omitempty"`
 	ExpectedVersion uint64                 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
 	Hints           [][]byte               `protobuf:"bytes,6,rep,name=hints,proto3" json:"hints,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Level 6. If it is not 0, a job with another incarnation is not found.
+	Incarnation   uint64 `protobuf:"varint,120,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteJob) Reset() {
@@ -2233,6 +2235,13 @@ func (x *DeleteJob) GetHints() [][]byte {
 		return x.Hints
 	}
 	return nil
+}
+
+func (x *DeleteJob) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
 }
 
 // TriggerJob makes one execution now, apart from the schedule.
@@ -4288,14 +4297,15 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12)\n" +
 	"\x10expected_version\x18\x04 \x01(\x04R\x0fexpectedVersion\x12$\n" +
-	"\x0emust_not_exist\x18\x05 \x01(\bR\fmustNotExist\"\xb8\x01\n" +
+	"\x0emust_not_exist\x18\x05 \x01(\bR\fmustNotExist\"\xda\x01\n" +
 	"\tDeleteJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
 	"\x04hash\x18\x04 \x01(\fR\x04hash\x12)\n" +
 	"\x10expected_version\x18\x05 \x01(\x04R\x0fexpectedVersion\x12\x14\n" +
-	"\x05hints\x18\x06 \x03(\fR\x05hints\"\x94\x01\n" +
+	"\x05hints\x18\x06 \x03(\fR\x05hints\x12 \n" +
+	"\vincarnation\x18x \x01(\x04R\vincarnation\"\x94\x01\n" +
 	"\n" +
 	"TriggerJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +

@@ -228,8 +228,11 @@ type ClaimResponse struct {
 	// Set if more work is probably ready, so that it pays to send the next claim together with completions, in an Exchange.
 	// A server without that call never sets it.
 	SuggestExchange bool `protobuf:"varint,4,opt,name=suggest_exchange,json=suggestExchange,proto3" json:"suggest_exchange,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// How long the server had this request before it granted the first of the leases, rounded down to 100 ms. The leases began no
+	// earlier than this long after the claim was first sent, however late the response arrives.
+	Waited        *durationpb.Duration `protobuf:"bytes,140,opt,name=waited,proto3" json:"waited,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimResponse) Reset() {
@@ -290,6 +293,13 @@ func (x *ClaimResponse) GetSuggestExchange() bool {
 	return false
 }
 
+func (x *ClaimResponse) GetWaited() *durationpb.Duration {
+	if x != nil {
+		return x.Waited
+	}
+	return nil
+}
+
 // Lease is the right to run one attempt of an execution until a deadline.
 type Lease struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -314,7 +324,8 @@ type Lease struct {
 	NominalTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=nominal_time,json=nominalTime,proto3" json:"nominal_time,omitempty"`
 	// When the lease expires unless it is extended, by the server's clock.
 	Deadline *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// The lease duration. If your clock may differ from the server's, count this from receipt instead of using deadline.
+	// The lease duration. Count it from when the claim was sent plus ClaimResponse.waited, which needs no synchronized clocks. If much
+	// of it has passed, confirm the lease with a heartbeat before starting the work.
 	LeaseLength *durationpb.Duration `protobuf:"bytes,11,opt,name=lease_length,json=leaseLength,proto3" json:"lease_length,omitempty"`
 	// The job's payload, unchanged.
 	Payload []byte `protobuf:"bytes,12,opt,name=payload,proto3" json:"payload,omitempty"`
@@ -1916,12 +1927,13 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xa6\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xda\x01\n" +
 	"\rClaimResponse\x12*\n" +
 	"\x06leases\x18\x01 \x03(\v2\x12.carillon.v1.LeaseR\x06leases\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12#\n" +
 	"\rheartbeat_now\x18\x03 \x01(\bR\fheartbeatNow\x12)\n" +
-	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\"\x95\n" +
+	"\x10suggest_exchange\x18\x04 \x01(\bR\x0fsuggestExchange\x122\n" +
+	"\x06waited\x18\x8c\x01 \x01(\v2\x19.google.protobuf.DurationR\x06waited\"\x95\n" +
 	"\n" +
 	"\x05Lease\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
@@ -2130,58 +2142,59 @@ var file_carillon_v1_worker_service_proto_depIdxs = []int32{
 	20, // 2: carillon.v1.ClaimRequest.weights:type_name -> carillon.v1.ClaimRequest.WeightsEntry
 	23, // 3: carillon.v1.ClaimRequest.payload_format:type_name -> carillon.v1.PayloadFormat
 	3,  // 4: carillon.v1.ClaimResponse.leases:type_name -> carillon.v1.Lease
-	24, // 5: carillon.v1.Lease.nominal_time:type_name -> google.protobuf.Timestamp
-	24, // 6: carillon.v1.Lease.deadline:type_name -> google.protobuf.Timestamp
-	22, // 7: carillon.v1.Lease.lease_length:type_name -> google.protobuf.Duration
-	21, // 8: carillon.v1.Lease.headers:type_name -> carillon.v1.Lease.HeadersEntry
-	25, // 9: carillon.v1.Lease.kind:type_name -> carillon.v1.ExecutionKind
-	22, // 10: carillon.v1.Lease.backoff:type_name -> google.protobuf.Duration
-	22, // 11: carillon.v1.Lease.attempt_timeout:type_name -> google.protobuf.Duration
-	5,  // 12: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
-	22, // 13: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
-	26, // 14: carillon.v1.HeartbeatItem.logs:type_name -> carillon.v1.LogLine
-	7,  // 15: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
-	0,  // 16: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
-	24, // 17: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
-	27, // 18: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
-	22, // 19: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
-	26, // 20: carillon.v1.HeartbeatExecutionRequest.logs:type_name -> carillon.v1.LogLine
-	0,  // 21: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
-	24, // 22: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
-	22, // 23: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
-	22, // 24: carillon.v1.Failed.wait_for_upgrade:type_name -> google.protobuf.Duration
-	24, // 25: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
-	22, // 26: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
-	15, // 27: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
-	10, // 28: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 29: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
-	12, // 30: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 31: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
-	26, // 32: carillon.v1.CompleteItem.logs:type_name -> carillon.v1.LogLine
-	17, // 33: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
-	28, // 34: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
-	27, // 35: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
-	10, // 36: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
-	11, // 37: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
-	12, // 38: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
-	13, // 39: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
-	26, // 40: carillon.v1.CompleteExecutionRequest.logs:type_name -> carillon.v1.LogLine
-	28, // 41: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
-	1,  // 42: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
-	4,  // 43: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
-	14, // 44: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
-	8,  // 45: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
-	18, // 46: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
-	2,  // 47: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
-	6,  // 48: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
-	16, // 49: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
-	9,  // 50: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
-	19, // 51: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
-	47, // [47:52] is the sub-list for method output_type
-	42, // [42:47] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	22, // 5: carillon.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	24, // 6: carillon.v1.Lease.nominal_time:type_name -> google.protobuf.Timestamp
+	24, // 7: carillon.v1.Lease.deadline:type_name -> google.protobuf.Timestamp
+	22, // 8: carillon.v1.Lease.lease_length:type_name -> google.protobuf.Duration
+	21, // 9: carillon.v1.Lease.headers:type_name -> carillon.v1.Lease.HeadersEntry
+	25, // 10: carillon.v1.Lease.kind:type_name -> carillon.v1.ExecutionKind
+	22, // 11: carillon.v1.Lease.backoff:type_name -> google.protobuf.Duration
+	22, // 12: carillon.v1.Lease.attempt_timeout:type_name -> google.protobuf.Duration
+	5,  // 13: carillon.v1.HeartbeatRequest.items:type_name -> carillon.v1.HeartbeatItem
+	22, // 14: carillon.v1.HeartbeatItem.extend:type_name -> google.protobuf.Duration
+	26, // 15: carillon.v1.HeartbeatItem.logs:type_name -> carillon.v1.LogLine
+	7,  // 16: carillon.v1.HeartbeatResponse.results:type_name -> carillon.v1.HeartbeatResult
+	0,  // 17: carillon.v1.HeartbeatResult.status:type_name -> carillon.v1.HeartbeatStatus
+	24, // 18: carillon.v1.HeartbeatResult.deadline:type_name -> google.protobuf.Timestamp
+	27, // 19: carillon.v1.HeartbeatResult.error:type_name -> carillon.v1.ItemError
+	22, // 20: carillon.v1.HeartbeatExecutionRequest.extend:type_name -> google.protobuf.Duration
+	26, // 21: carillon.v1.HeartbeatExecutionRequest.logs:type_name -> carillon.v1.LogLine
+	0,  // 22: carillon.v1.HeartbeatExecutionResponse.status:type_name -> carillon.v1.HeartbeatStatus
+	24, // 23: carillon.v1.HeartbeatExecutionResponse.deadline:type_name -> google.protobuf.Timestamp
+	22, // 24: carillon.v1.Failed.retry_after:type_name -> google.protobuf.Duration
+	22, // 25: carillon.v1.Failed.wait_for_upgrade:type_name -> google.protobuf.Duration
+	24, // 26: carillon.v1.Snoozed.until:type_name -> google.protobuf.Timestamp
+	22, // 27: carillon.v1.Snoozed.delay:type_name -> google.protobuf.Duration
+	15, // 28: carillon.v1.CompleteRequest.items:type_name -> carillon.v1.CompleteItem
+	10, // 29: carillon.v1.CompleteItem.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 30: carillon.v1.CompleteItem.failed:type_name -> carillon.v1.Failed
+	12, // 31: carillon.v1.CompleteItem.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 32: carillon.v1.CompleteItem.released:type_name -> carillon.v1.Released
+	26, // 33: carillon.v1.CompleteItem.logs:type_name -> carillon.v1.LogLine
+	17, // 34: carillon.v1.CompleteResponse.results:type_name -> carillon.v1.CompleteResult
+	28, // 35: carillon.v1.CompleteResult.state:type_name -> carillon.v1.ExecutionState
+	27, // 36: carillon.v1.CompleteResult.error:type_name -> carillon.v1.ItemError
+	10, // 37: carillon.v1.CompleteExecutionRequest.succeeded:type_name -> carillon.v1.Succeeded
+	11, // 38: carillon.v1.CompleteExecutionRequest.failed:type_name -> carillon.v1.Failed
+	12, // 39: carillon.v1.CompleteExecutionRequest.snoozed:type_name -> carillon.v1.Snoozed
+	13, // 40: carillon.v1.CompleteExecutionRequest.released:type_name -> carillon.v1.Released
+	26, // 41: carillon.v1.CompleteExecutionRequest.logs:type_name -> carillon.v1.LogLine
+	28, // 42: carillon.v1.CompleteExecutionResponse.state:type_name -> carillon.v1.ExecutionState
+	1,  // 43: carillon.v1.WorkerService.Claim:input_type -> carillon.v1.ClaimRequest
+	4,  // 44: carillon.v1.WorkerService.Heartbeat:input_type -> carillon.v1.HeartbeatRequest
+	14, // 45: carillon.v1.WorkerService.Complete:input_type -> carillon.v1.CompleteRequest
+	8,  // 46: carillon.v1.WorkerService.HeartbeatExecution:input_type -> carillon.v1.HeartbeatExecutionRequest
+	18, // 47: carillon.v1.WorkerService.CompleteExecution:input_type -> carillon.v1.CompleteExecutionRequest
+	2,  // 48: carillon.v1.WorkerService.Claim:output_type -> carillon.v1.ClaimResponse
+	6,  // 49: carillon.v1.WorkerService.Heartbeat:output_type -> carillon.v1.HeartbeatResponse
+	16, // 50: carillon.v1.WorkerService.Complete:output_type -> carillon.v1.CompleteResponse
+	9,  // 51: carillon.v1.WorkerService.HeartbeatExecution:output_type -> carillon.v1.HeartbeatExecutionResponse
+	19, // 52: carillon.v1.WorkerService.CompleteExecution:output_type -> carillon.v1.CompleteExecutionResponse
+	48, // [48:53] is the sub-list for method output_type
+	43, // [43:48] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_carillon_v1_worker_service_proto_init() }

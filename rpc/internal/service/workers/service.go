@@ -56,6 +56,8 @@ type claim struct {
 	// id is the claim id as the worker knows it.
 	id   string
 	poll backend.PollRequest
+	// received is when the request arrived.
+	received time.Time
 
 	granted []*storagev1.Execution
 	err     error
@@ -64,7 +66,7 @@ type claim struct {
 }
 
 func newClaim(ctx context.Context, poll backend.PollRequest) *claim {
-	c := &claim{id: poll.ClaimID, poll: poll}
+	c := &claim{id: poll.ClaimID, poll: poll, received: time.Now()}
 	c.poll.ClaimID = guard.CallerOf(ctx).Owned(c.id)
 	c.poll.OnHome = func(store string) { c.home = store }
 	return c
@@ -129,9 +131,28 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		lease.Level = level
 		res.Leases = append(res.Leases, lease)
 	}
+	res.Waited = s.waited(c)
 	res.SuggestExchange = len(granted) == poll.Max && poll.Max <= maxSuggestedClaim
 	call.From(ctx).Undelivered = func() { s.Poller.Release(repeatable(granted[:delivered])) }
 	return res, nil
+}
+
+// waitedGrain rounds ClaimResponse.waited down, so that the response to a claim that finds work at once does not have it.
+const waitedGrain = 100 * time.Millisecond
+
+// waited returns for how long c had been waiting when its oldest lease was granted. It is nil if that is no time at all, as for the
+// leases of an earlier try.
+func (s *Service) waited(c *claim) *durationpb.Duration {
+	if len(c.granted) == 0 {
+		return nil
+	}
+	elapsed := time.Since(c.received).Milliseconds()
+	now, age := s.Clock.NowMS(), int64(0)
+	for _, e := range c.granted {
+		age = max(age, now-e.LeasedMs)
+	}
+	waited := max(0, elapsed-age)
+	return convert.OptionalDuration(waited - waited%waitedGrain.Milliseconds())
 }
 
 // repeatable omits the at-most-once leases. A response that seems undelivered may still reach a worker that has closed only its side of

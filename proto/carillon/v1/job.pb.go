@@ -30,9 +30,9 @@ const (
 type CronDialect int32
 
 const (
-	// Carillon's syntax. An expression that looks like another dialect and would mean something else there gets a warning.
+	// Carillon's syntax. An expression that looks like another dialect and would mean something else there is refused.
 	CronDialect_CRON_DIALECT_UNSPECIFIED CronDialect = 0
-	// Carillon's syntax, without that warning.
+	// Carillon's syntax, even for such an expression.
 	CronDialect_CRON_DIALECT_STANDARD CronDialect = 1
 	// Quartz: seconds first, an optional year last, and days of the week from 1 (Sunday) to 7.
 	CronDialect_CRON_DIALECT_QUARTZ CronDialect = 2
@@ -715,7 +715,7 @@ type Every struct {
 	Anchor *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=anchor,proto3" json:"anchor,omitempty"`
 	// The earliest time at which to fire. Default: when the job is accepted.
 	Start *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=start,proto3" json:"start,omitempty"`
-	// The latest time at which to fire. Default: no end.
+	// The latest time at which to fire. In REST and in files, a date includes that whole day. Default: no end.
 	End *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=end,proto3" json:"end,omitempty"`
 	// The maximum number of occurrences to run. Default: no limit.
 	MaxRuns       uint64 `protobuf:"varint,5,opt,name=max_runs,json=maxRuns,proto3" json:"max_runs,omitempty"`
@@ -807,7 +807,7 @@ type Cron struct {
 	Exclude *Exclusions `protobuf:"bytes,5,opt,name=exclude,proto3" json:"exclude,omitempty"`
 	// The earliest time at which to fire. Default: when the job is accepted.
 	Start *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
-	// The latest time at which to fire. Default: no end.
+	// The latest time at which to fire. In REST and in files, a date includes that whole day. Default: no end.
 	End *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
 	// The maximum number of occurrences to run. Default: no limit.
 	MaxRuns uint64 `protobuf:"varint,8,opt,name=max_runs,json=maxRuns,proto3" json:"max_runs,omitempty"`
@@ -1192,7 +1192,10 @@ type JobSpec struct {
 	// Once a worker may have started an execution, never deliver it again unless it is requeued. An attempt that does not succeed makes it
 	// a dead letter, whether it fails, times out, loses its lease, is released at a shutdown, snoozes or is suspended. This overrides the
 	// retry policies of the job and its queue. In a workflow, it applies to every step.
-	AtMostOnce    bool `protobuf:"varint,75,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	AtMostOnce bool `protobuf:"varint,75,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	// Create the job in the paused state, so that it cannot start before it is resumed. It is not part of the job's definition: a put
+	// of an existing job leaves that paused or active as it is. Not for a job with a unique or debounce key.
+	StartPaused   bool `protobuf:"varint,130,opt,name=start_paused,json=startPaused,proto3" json:"start_paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1468,6 +1471,13 @@ func (x *JobSpec) GetCleanupTimeout() *durationpb.Duration {
 func (x *JobSpec) GetAtMostOnce() bool {
 	if x != nil {
 		return x.AtMostOnce
+	}
+	return false
+}
+
+func (x *JobSpec) GetStartPaused() bool {
+	if x != nil {
+		return x.StartPaused
 	}
 	return false
 }
@@ -2397,15 +2407,16 @@ func (x *FireTime) GetLocal() string {
 	return ""
 }
 
-// JobPatch holds the new values for an update. A field is changed if update_mask names it or, when update_mask is
-// empty, if it is present here. Messages (schedule, retry) and maps (labels, headers) are replaced as a whole, unless
-// update_mask names a part of them. An empty map counts as absent, so name it in update_mask to clear it. The
-// limits are those of JobSpec.
+// JobPatch holds the new values for an update. What it does not name keeps its value, at any depth: without update_mask,
+// {"schedule": {"cron": {"lines": ["0 3 * * *"]}}} keeps the time zone, and {"labels": {"team": "a"}} keeps the other labels.
+// Lists are replaced as a whole. To reset a field, or to replace a whole message or map, name it in update_mask. The limits
+// are those of JobSpec.
 type JobPatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The new queue. Executions that have not started move to it.
 	Queue *string `protobuf:"bytes,1,opt,name=queue,proto3,oneof" json:"queue,omitempty"`
-	// The new schedule. Rescheduling a one-shot job that has already fired fails with failed_precondition.
+	// The parts of the schedule to change. A change between every and cron keeps start, end and max_runs. Rescheduling a one-shot
+	// job that has already fired fails with failed_precondition.
 	Schedule *Schedule `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// The new catch-up policy.
 	CatchUp *CatchUp `protobuf:"varint,3,opt,name=catch_up,json=catchUp,proto3,enum=carillon.v1.CatchUp,oneof" json:"catch_up,omitempty"`
@@ -2417,15 +2428,15 @@ type JobPatch struct {
 	ContentType *string `protobuf:"bytes,6,opt,name=content_type,json=contentType,proto3,oneof" json:"content_type,omitempty"`
 	// New payload reference; clears payload.
 	PayloadRef *string `protobuf:"bytes,7,opt,name=payload_ref,json=payloadRef,proto3,oneof" json:"payload_ref,omitempty"`
-	// The new labels, which replace all existing ones.
+	// The labels to add or change.
 	Labels map[string]string `protobuf:"bytes,8,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The new headers, which replace all existing ones.
+	// The headers to add or change.
 	Headers map[string]string `protobuf:"bytes,9,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// New priority, 0 to 9.
 	Priority *uint32 `protobuf:"varint,10,opt,name=priority,proto3,oneof" json:"priority,omitempty"`
 	// New fairness key.
 	FairnessKey *string `protobuf:"bytes,11,opt,name=fairness_key,json=fairnessKey,proto3,oneof" json:"fairness_key,omitempty"`
-	// The new retry policy, which replaces the whole existing one.
+	// The retry settings to change.
 	Retry *RetryPolicy `protobuf:"bytes,12,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The new lease duration.
 	Lease *durationpb.Duration `protobuf:"bytes,13,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -2911,7 +2922,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"maxElapsed\x129\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
 	"\x13_jitter_thousandthsB\x15\n" +
-	"\x13_strict_max_elapsed\"\xd8\x0e\n" +
+	"\x13_strict_max_elapsed\"\x84\x0f\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2952,7 +2963,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"runTimeout\x12J\n" +
 	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x12(\n" +
 	"\fat_most_once\x18K \x01(\bB\x06ڙ*\x02\b\x05R\n" +
-	"atMostOnce\x1a9\n" +
+	"atMostOnce\x12*\n" +
+	"\fstart_paused\x18\x82\x01 \x01(\bB\x06ڙ*\x02\b\x06R\vstartPaused\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

@@ -955,8 +955,8 @@ type UpdateJobRequest struct {
 	Tenant string `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// The new values. Required.
 	Job *JobPatch `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// Fields of JobPatch to change, such as priority, retry.max_attempts or schedule.cron.lines. Empty: those present in
-	// job. A named field that is not present is reset to its default; schedule, queue and state cannot be reset.
+	// Fields of JobPatch to change, such as priority, retry.max_attempts or schedule.cron.lines. Empty: the values that are present
+	// in job, at any depth. A named field that is not present is reset to its default; schedule, queue and state cannot be reset.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,4,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
 	// skips the check.

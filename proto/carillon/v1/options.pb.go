@@ -453,7 +453,8 @@ type CallFacts struct {
 	Batch bool `protobuf:"varint,9,opt,name=batch,proto3" json:"batch,omitempty"`
 	// Either this or at least one of the next three is required. Unlike idempotency_level, it does not enable GET in Connect.
 	Retry CallFacts_Retry `protobuf:"varint,10,opt,name=retry,proto3,enum=carillon.v1.CallFacts_Retry" json:"retry,omitempty"`
-	// A retry is safe if this top-level field is set. A client may fill it with a random value.
+	// A retry is safe if this top-level field is set. A client may fill it with a random value, and the header Idempotency-Key sets it.
+	// A call without one refuses that header, unless the request is safe to retry anyway.
 	RetryKey string `protobuf:"bytes,11,opt,name=retry_key,json=retryKey,proto3" json:"retry_key,omitempty"`
 	// A retry is safe if this field is set. In a list, every item must set it.
 	RetryIfSet string `protobuf:"bytes,12,opt,name=retry_if_set,json=retryIfSet,proto3" json:"retry_if_set,omitempty"`

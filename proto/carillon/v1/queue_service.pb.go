@@ -620,8 +620,8 @@ func (x *QueueLeft) GetMore() bool {
 	return false
 }
 
-// QueuePatch names what an update changes. A field is changed if update_mask names it or, with an empty update_mask, if it
-// is present here. labels replaces the whole map; to clear it, name it in update_mask.
+// QueuePatch holds the new values for an update. What it does not name keeps its value, at any depth. To reset a field, or to
+// replace a whole message or map, name it in update_mask.
 type QueuePatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Pauses or resumes. A new pause inherits no reason, author, end time or resume policy from an earlier one.
@@ -632,7 +632,7 @@ type QueuePatch struct {
 	Retention *durationpb.Duration `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The new retention period for dead letters. To restore the default, name it in update_mask and leave it unset.
 	DeadRetention *durationpb.Duration `protobuf:"bytes,4,opt,name=dead_retention,json=deadRetention,proto3" json:"dead_retention,omitempty"`
-	// The new labels, which replace all existing ones.
+	// The labels to add or change.
 	Labels map[string]string `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Who is pausing it.
 	PausedBy *string `protobuf:"bytes,6,opt,name=paused_by,json=pausedBy,proto3,oneof" json:"paused_by,omitempty"`
@@ -658,8 +658,7 @@ type QueuePatch struct {
 	ShedAfter *durationpb.Duration `protobuf:"bytes,41,opt,name=shed_after,json=shedAfter,proto3" json:"shed_after,omitempty"`
 	// The new default attempt timeout. To remove it, name it in update_mask and leave it unset.
 	AttemptTimeout *durationpb.Duration `protobuf:"bytes,42,opt,name=attempt_timeout,json=attemptTimeout,proto3" json:"attempt_timeout,omitempty"`
-	// The new default retry policy, which replaces the whole existing one. To remove it, name it in update_mask and leave
-	// it unset.
+	// The settings of the default retry policy to change. To remove the policy, name it in update_mask and leave it unset.
 	Retry         *RetryPolicy `protobuf:"bytes,43,opt,name=retry,proto3" json:"retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1225,8 +1224,8 @@ type UpdateQueueRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The new values. Required.
 	Queue *QueuePatch `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Fields of QueuePatch to change, top-level names only. Empty: those present in queue. A named field that is not present is
-	// reset to its default.
+	// Fields of QueuePatch to change, such as concurrency or retry.max_attempts. Empty: the values that are present in queue, at any
+	// depth. A named field that is not present is reset to its default.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
 	// skips the check.

@@ -304,8 +304,8 @@ func (x *TenantUsage) GetCounting() bool {
 	return false
 }
 
-// TenantPatch names what an update changes. A field is changed if update_mask names it or, with an empty update_mask, if it
-// is present here. labels replaces the whole map; to clear it, name it in update_mask.
+// TenantPatch holds the new values for an update. What it does not name keeps its value, at any depth. To reset a field, or to
+// replace a whole message or map, name it in update_mask.
 type TenantPatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Pauses or resumes. A new pause inherits no reason, author, end time or resume policy from an earlier one.
@@ -314,7 +314,7 @@ type TenantPatch struct {
 	PauseReason *string `protobuf:"bytes,2,opt,name=pause_reason,json=pauseReason,proto3,oneof" json:"pause_reason,omitempty"`
 	// The new retention period. To restore the default, name it in update_mask and leave it unset.
 	Retention *durationpb.Duration `protobuf:"bytes,3,opt,name=retention,proto3" json:"retention,omitempty"`
-	// The new labels, which replace all existing ones.
+	// The labels to add or change.
 	Labels map[string]string `protobuf:"bytes,5,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Who is pausing it.
 	PausedBy *string `protobuf:"bytes,6,opt,name=paused_by,json=pausedBy,proto3,oneof" json:"paused_by,omitempty"`
@@ -779,8 +779,8 @@ type UpdateTenantRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The new values. Required.
 	Tenant *TenantPatch `protobuf:"bytes,2,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// Fields of TenantPatch to change, top-level names only. Empty: those present in tenant. A named field that is not present is
-	// reset to its default.
+	// Fields of TenantPatch to change, such as weight or labels.team. Empty: the values that are present in tenant, at any depth.
+	// A named field that is not present is reset to its default.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,3,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// For optimistic concurrency: the call fails with aborted and a VersionConflict unless this is the current version. 0
 	// skips the check.

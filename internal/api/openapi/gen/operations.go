@@ -7,10 +7,9 @@ import (
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/protobuf/compiler/protogen"
 	"google.golang.org/protobuf/proto"
-)
 
-// keyField is the request field that the Idempotency-Key header sets.
-const keyField = "idempotency_key"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+)
 
 // binding is the REST route of a method.
 type binding struct {
@@ -97,6 +96,7 @@ func (b *binding) successHeaders() []string {
 
 // parameters describes the fields of the request that the path, the query or a header sets.
 func (b *binding) parameters(types *schemas) (list []object) {
+	keyField := proto.GetExtension(b.method.Desc.Options(), carillonv1.E_Call).(*carillonv1.CallFacts).GetRetryKey()
 	for _, field := range b.method.Input.Fields {
 		switch name := string(field.Desc.Name()); {
 		case strings.Contains(b.path, "{"+name+"}"):

@@ -131,7 +131,8 @@ type JobServiceClient interface {
 	// DeleteJob deletes a job, cancels its pending executions and asks workers to stop its running ones. A tombstone
 	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
-	// TriggerJob runs a job now by creating one extra execution. It does not affect the schedule, and also works for a
+	// TriggerJob runs a job now by creating one extra execution. A one-shot job that has not run yet would then run twice, so it is
+	// refused with failed_precondition; to run it early, update its schedule. A trigger does not affect the schedule, and also works for a
 	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has strict_overlap and an
 	// active execution.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
@@ -421,7 +422,8 @@ type JobServiceHandler interface {
 	// DeleteJob deletes a job, cancels its pending executions and asks workers to stop its running ones. A tombstone
 	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
-	// TriggerJob runs a job now by creating one extra execution. It does not affect the schedule, and also works for a
+	// TriggerJob runs a job now by creating one extra execution. A one-shot job that has not run yet would then run twice, so it is
+	// refused with failed_precondition; to run it early, update its schedule. A trigger does not affect the schedule, and also works for a
 	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has strict_overlap and an
 	// active execution.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)

@@ -66,7 +66,7 @@ type QueueServiceClient interface {
 	// is stale.
 	UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error)
 	// DeleteQueue removes a queue's settings. Its jobs and executions remain and use the default settings. It fails with
-	// not_found, or with aborted if expected_version is stale.
+	// not_found, with aborted if expected_version is stale, or with failed_precondition if the queue is paused.
 	DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error)
 }
 
@@ -166,7 +166,7 @@ type QueueServiceHandler interface {
 	// is stale.
 	UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error)
 	// DeleteQueue removes a queue's settings. Its jobs and executions remain and use the default settings. It fails with
-	// not_found, or with aborted if expected_version is stale.
+	// not_found, with aborted if expected_version is stale, or with failed_precondition if the queue is paused.
 	DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error)
 }
 

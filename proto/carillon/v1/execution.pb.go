@@ -1690,7 +1690,9 @@ type Requeue struct {
 	// The request's repeat_steps.
 	RepeatedSteps []string `protobuf:"bytes,10,rep,name=repeated_steps,json=repeatedSteps,proto3" json:"repeated_steps,omitempty"`
 	// The request's forget.
-	Forgotten     []string `protobuf:"bytes,11,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
+	Forgotten []string `protobuf:"bytes,11,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
+	// The request's keep_steps.
+	KeptSteps     []string `protobuf:"bytes,110,rep,name=kept_steps,json=keptSteps,proto3" json:"kept_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1798,6 +1800,13 @@ func (x *Requeue) GetRepeatedSteps() []string {
 func (x *Requeue) GetForgotten() []string {
 	if x != nil {
 		return x.Forgotten
+	}
+	return nil
+}
+
+func (x *Requeue) GetKeptSteps() []string {
+	if x != nil {
+		return x.KeptSteps
 	}
 	return nil
 }
@@ -2015,7 +2024,9 @@ type Task struct {
 	// When the task last made progress.
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
 	// Whether the task was cancelled before it completed. Only backfills can be cancelled.
-	Cancelled     bool `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Cancelled bool `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// The dead letters that a requeue selected but refused. The warning not_requeued gives the reason for the first.
+	RefusedCount  uint64 `protobuf:"varint,110,opt,name=refused_count,json=refusedCount,proto3" json:"refused_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2097,6 +2108,13 @@ func (x *Task) GetCancelled() bool {
 		return x.Cancelled
 	}
 	return false
+}
+
+func (x *Task) GetRefusedCount() uint64 {
+	if x != nil {
+		return x.RefusedCount
+	}
+	return 0
 }
 
 var File_carillon_v1_execution_proto protoreflect.FileDescriptor
@@ -2246,7 +2264,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x18\n" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12%\n" +
 	"\x0efencing_number\x18\a \x01(\x04R\rfencingNumber\x12%\n" +
-	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\x88\x03\n" +
+	"\x0eomitted_before\x18\b \x01(\x04R\romittedBefore\"\xa7\x03\n" +
 	"\aRequeue\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12#\n" +
 	"\rafter_attempt\x18\x02 \x01(\rR\fafterAttempt\x12\x0e\n" +
@@ -2262,7 +2280,9 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"jobVersion\x12%\n" +
 	"\x0erepeated_steps\x18\n" +
 	" \x03(\tR\rrepeatedSteps\x12\x1c\n" +
-	"\tforgotten\x18\v \x03(\tR\tforgotten\"\x89\x02\n" +
+	"\tforgotten\x18\v \x03(\tR\tforgotten\x12\x1d\n" +
+	"\n" +
+	"kept_steps\x18n \x03(\tR\tkeptSteps\"\x89\x02\n" +
 	"\fRangeVerdict\x12.\n" +
 	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
 	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12\x14\n" +
@@ -2280,7 +2300,7 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x14.carillon.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12;\n" +
 	"\vrecord_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"recordTime\"\x88\x02\n" +
+	"recordTime\"\xad\x02\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -2292,7 +2312,8 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"createTime\x12;\n" +
 	"\vupdate_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12\x1c\n" +
-	"\tcancelled\x18\a \x01(\bR\tcancelled*\xa6\x01\n" +
+	"\tcancelled\x18\a \x01(\bR\tcancelled\x12#\n" +
+	"\rrefused_count\x18n \x01(\x04R\frefusedCount*\xa6\x01\n" +
 	"\rExecutionKind\x12\x1e\n" +
 	"\x1aEXECUTION_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_KIND_SCHEDULE\x10\x01\x12\x1a\n" +

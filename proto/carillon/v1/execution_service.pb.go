@@ -1253,7 +1253,15 @@ type RequeueDeadLettersRequest struct {
 	Forget []string `protobuf:"bytes,13,rep,name=forget,proto3" json:"forget,omitempty"`
 	// Selects the dead letters that match. An empty filter selects all of those in the tenant "default". It cannot be combined with
 	// another selection, so that a server that does not know it rejects the request instead of selecting more.
-	Where         *ExecutionFilter `protobuf:"bytes,20,opt,name=where,proto3" json:"where,omitempty"`
+	Where *ExecutionFilter `protobuf:"bytes,20,opt,name=where,proto3" json:"where,omitempty"`
+	// Up to 100 steps of a workflow run whose progress is still valid, together with that of the steps before them. A run is refused if a
+	// step that can compensate (when: failed, always or cleanup) has run after its failure, unless this list and repeat_steps say what
+	// becomes of the steps before that one. A step that has succeeded must also be named if the requeue changes its payload or headers. A
+	// dead letter that lacks one of these steps is refused.
+	KeepSteps []string `protobuf:"bytes,110,rep,name=keep_steps,json=keepSteps,proto3" json:"keep_steps,omitempty"`
+	// Requeues a child job even if its parent keeps the child's failure, because it has since run another step or has ended. Without this,
+	// such a child is refused, because the parent may have compensated for it. The child's new outcome does not reach the parent.
+	Detach        bool `protobuf:"varint,111,opt,name=detach,proto3" json:"detach,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1391,6 +1399,20 @@ func (x *RequeueDeadLettersRequest) GetWhere() *ExecutionFilter {
 		return x.Where
 	}
 	return nil
+}
+
+func (x *RequeueDeadLettersRequest) GetKeepSteps() []string {
+	if x != nil {
+		return x.KeepSteps
+	}
+	return nil
+}
+
+func (x *RequeueDeadLettersRequest) GetDetach() bool {
+	if x != nil {
+		return x.Detach
+	}
+	return false
 }
 
 // RequeueDeadLettersResponse reports the progress of the requeue.
@@ -1716,7 +1738,7 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x18DeadLetterSequenceFilter\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x19\n" +
-	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\x8c\x06\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\xd3\x06\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12I\n" +
@@ -1734,7 +1756,10 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x16use_current_definition\x18\v \x01(\bB\x06ڙ*\x02\b\x04R\x14useCurrentDefinition\x12)\n" +
 	"\frepeat_steps\x18\f \x03(\tB\x06ڙ*\x02\b\x04R\vrepeatSteps\x12\x1e\n" +
 	"\x06forget\x18\r \x03(\tB\x06ڙ*\x02\b\x04R\x06forget\x12:\n" +
-	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05whereB\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\x12%\n" +
+	"\n" +
+	"keep_steps\x18n \x03(\tB\x06ڙ*\x02\b\x06R\tkeepSteps\x12\x1e\n" +
+	"\x06detach\x18o \x01(\bB\x06ڙ*\x02\b\x06R\x06detachB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +

@@ -1134,6 +1134,17 @@ func (m *Requeue) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.KeptSteps) > 0 {
+		for iNdEx := len(m.KeptSteps) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.KeptSteps[iNdEx])
+			copy(dAtA[i:], m.KeptSteps[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.KeptSteps[iNdEx])))
+			i--
+			dAtA[i] = 0x6
+			i--
+			dAtA[i] = 0xf2
+		}
+	}
 	if len(m.Forgotten) > 0 {
 		for iNdEx := len(m.Forgotten) - 1; iNdEx >= 0; iNdEx-- {
 			i -= len(m.Forgotten[iNdEx])
@@ -1415,6 +1426,13 @@ func (m *Task) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.RefusedCount != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RefusedCount))
+		i--
+		dAtA[i] = 0x6
+		i--
+		dAtA[i] = 0xf0
 	}
 	if m.Cancelled {
 		i--
@@ -1984,6 +2002,12 @@ func (m *Requeue) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
+	if len(m.KeptSteps) > 0 {
+		for _, s := range m.KeptSteps {
+			l = len(s)
+			n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2086,6 +2110,9 @@ func (m *Task) SizeVT() (n int) {
 	}
 	if m.Cancelled {
 		n += 2
+	}
+	if m.RefusedCount != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.RefusedCount))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -5768,6 +5795,38 @@ func (m *Requeue) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Forgotten = append(m.Forgotten, string(dAtA[iNdEx:postIndex]))
 			iNdEx = postIndex
+		case 110:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field KeptSteps", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.KeptSteps = append(m.KeptSteps, string(dAtA[iNdEx:postIndex]))
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -6496,6 +6555,25 @@ func (m *Task) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Cancelled = bool(v != 0)
+		case 110:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RefusedCount", wireType)
+			}
+			m.RefusedCount = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RefusedCount |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -522,7 +522,11 @@ type JournalStatus struct {
 	// The server's time, for comparing with deadlines.
 	Time *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
 	// The entry of the kind CANCELLATION, if the journal has one, without its list of interrupted calls.
-	Cancellation  *JournalEntry `protobuf:"bytes,5,opt,name=cancellation,proto3" json:"cancellation,omitempty"`
+	Cancellation *JournalEntry `protobuf:"bytes,5,opt,name=cancellation,proto3" json:"cancellation,omitempty"`
+	// A failed child has been requeued during this attempt, and only a replay can receive its new outcome. Unless a function is running,
+	// the worker should give the handler no further outcome, and end the attempt with Snoozed or Released. The child's entry is then
+	// pending again, and the next attempt is due at once. Recording a function or a child clears this, because it may be a compensation.
+	MustSuspend   bool `protobuf:"varint,110,opt,name=must_suspend,json=mustSuspend,proto3" json:"must_suspend,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -590,6 +594,13 @@ func (x *JournalStatus) GetCancellation() *JournalEntry {
 		return x.Cancellation
 	}
 	return nil
+}
+
+func (x *JournalStatus) GetMustSuspend() bool {
+	if x != nil {
+		return x.MustSuspend
+	}
+	return false
 }
 
 // RecordJournalRequest carries up to 1,000 items or 32 MiB.
@@ -824,7 +835,8 @@ type RecordJournalItem_Wait struct {
 
 type RecordJournalItem_Child struct {
 	// A one-shot job to create, which may be a workflow. It cannot have an id, another tenant, or a unique, debounce or sequence key.
-	// The caller needs a producer's grant for it. It is cancelled if its parent ends first, other than as a dead letter.
+	// The caller needs a producer's grant for it. It is cancelled if its parent is cancelled or purged first. If the parent succeeds
+	// first, the child keeps running, unless it has lost a race; see Succeeded.lost_children.
 	Child *JobSpec `protobuf:"bytes,7,opt,name=child,proto3,oneof"`
 }
 
@@ -1504,8 +1516,10 @@ type AwaitJournalRequest struct {
 	PayloadFormat PayloadFormat `protobuf:"varint,5,opt,name=payload_format,json=payloadFormat,proto3,enum=carillon.v1.PayloadFormat" json:"payload_format,omitempty"`
 	// Declares that the worker has seen JournalStatus.cancellation. Otherwise a cancellation ends the wait.
 	KnowsCancellation bool `protobuf:"varint,6,opt,name=knows_cancellation,json=knowsCancellation,proto3" json:"knows_cancellation,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Makes JournalStatus.must_suspend end the wait. A worker sets it unless its latest status has that flag.
+	WatchesMustSuspend bool `protobuf:"varint,110,opt,name=watches_must_suspend,json=watchesMustSuspend,proto3" json:"watches_must_suspend,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *AwaitJournalRequest) Reset() {
@@ -1576,6 +1590,13 @@ func (x *AwaitJournalRequest) GetPayloadFormat() PayloadFormat {
 func (x *AwaitJournalRequest) GetKnowsCancellation() bool {
 	if x != nil {
 		return x.KnowsCancellation
+	}
+	return false
+}
+
+func (x *AwaitJournalRequest) GetWatchesMustSuspend() bool {
+	if x != nil {
+		return x.WatchesMustSuspend
 	}
 	return false
 }
@@ -2121,7 +2142,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x0finitial_backoff\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0einitialBackoff\x12:\n" +
 	"\vmax_backoff\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"maxBackoff\x123\n" +
-	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xdf\x01\n" +
+	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\x82\x02\n" +
 	"\rJournalStatus\x12\x1d\n" +
 	"\n" +
 	"last_order\x18\x01 \x01(\rR\tlastOrder\x12!\n" +
@@ -2129,7 +2150,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x03 \x01(\rR\tfreeBytes\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12=\n" +
-	"\fcancellation\x18\x05 \x01(\v2\x19.carillon.v1.JournalEntryR\fcancellation\"\x8f\x01\n" +
+	"\fcancellation\x18\x05 \x01(\v2\x19.carillon.v1.JournalEntryR\fcancellation\x12!\n" +
+	"\fmust_suspend\x18n \x01(\bR\vmustSuspend\"\x8f\x01\n" +
 	"\x14RecordJournalRequest\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.v1.RecordJournalItemR\x05items\x12A\n" +
 	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\x98\x04\n" +
@@ -2199,7 +2221,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x13LoadJournalResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.carillon.v1.JournalEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x122\n" +
-	"\x06status\x18\x03 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xfd\x01\n" +
+	"\x06status\x18\x03 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xb9\x02\n" +
 	"\x13AwaitJournalRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2207,7 +2229,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x05names\x18\x03 \x03(\tR\x05names\x12-\n" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
 	"\x0epayload_format\x18\x05 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12-\n" +
-	"\x12knows_cancellation\x18\x06 \x01(\bR\x11knowsCancellation\"\x7f\n" +
+	"\x12knows_cancellation\x18\x06 \x01(\bR\x11knowsCancellation\x12:\n" +
+	"\x14watches_must_suspend\x18n \x01(\bB\bڙ*\x04\b\x06\x10\x01R\x12watchesMustSuspend\"\x7f\n" +
 	"\x14AwaitJournalResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.carillon.v1.JournalEntryR\aentries\x122\n" +
 	"\x06status\x18\x02 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xa2\x01\n" +

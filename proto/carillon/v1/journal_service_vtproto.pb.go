@@ -372,6 +372,18 @@ func (m *JournalStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.MustSuspend {
+		i--
+		if m.MustSuspend {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x6
+		i--
+		dAtA[i] = 0xf0
+	}
 	if m.Cancellation != nil {
 		size, err := m.Cancellation.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -1280,6 +1292,18 @@ func (m *AwaitJournalRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.WatchesMustSuspend {
+		i--
+		if m.WatchesMustSuspend {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x6
+		i--
+		dAtA[i] = 0xf0
+	}
 	if m.KnowsCancellation {
 		i--
 		if m.KnowsCancellation {
@@ -1915,6 +1939,9 @@ func (m *JournalStatus) SizeVT() (n int) {
 		l = m.Cancellation.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.MustSuspend {
+		n += 3
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -2295,6 +2322,9 @@ func (m *AwaitJournalRequest) SizeVT() (n int) {
 	}
 	if m.KnowsCancellation {
 		n += 2
+	}
+	if m.WatchesMustSuspend {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3614,6 +3644,26 @@ func (m *JournalStatus) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 110:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field MustSuspend", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.MustSuspend = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -5858,6 +5908,26 @@ func (m *AwaitJournalRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.KnowsCancellation = bool(v != 0)
+		case 110:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field WatchesMustSuspend", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.WatchesMustSuspend = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

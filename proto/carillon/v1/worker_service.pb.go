@@ -1057,7 +1057,11 @@ type Succeeded struct {
 	// An alternative to result: UTF-8 text.
 	ResultText *string `protobuf:"bytes,2,opt,name=result_text,json=resultText,proto3,oneof" json:"result_text,omitempty"`
 	// An alternative to result: JSON text; in REST and in files, the JSON value itself.
-	ResultJson    *string `protobuf:"bytes,3,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
+	ResultJson *string `protobuf:"bytes,3,opt,name=result_json,json=resultJson,proto3,oneof" json:"result_json,omitempty"`
+	// The children that have lost a race, by the positions of their journal entries. They are cancelled if they are unfinished, while other
+	// children keep running. List those that the handler began to wait for, but whose outcomes it has not received. The server adds the
+	// children that a wait has named, and those that a suspension has awaited without awaits_all. At most 2,000.
+	LostChildren  []uint32 `protobuf:"varint,110,rep,packed,name=lost_children,json=lostChildren,proto3" json:"lost_children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1111,6 +1115,13 @@ func (x *Succeeded) GetResultJson() string {
 		return *x.ResultJson
 	}
 	return ""
+}
+
+func (x *Succeeded) GetLostChildren() []uint32 {
+	if x != nil {
+		return x.LostChildren
+	}
+	return nil
 }
 
 // Failed ends the attempt with an error. The execution is retried under its retry policy, or becomes a dead letter.
@@ -2013,13 +2024,14 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\t_progress\"\x8a\x01\n" +
 	"\x1aHeartbeatExecutionResponse\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
-	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\x9f\x01\n" +
+	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\xce\x01\n" +
 	"\tSucceeded\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12,\n" +
 	"\vresult_text\x18\x02 \x01(\tB\x06ڙ*\x02\b\x02H\x00R\n" +
 	"resultText\x88\x01\x01\x12,\n" +
 	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
-	"resultJson\x88\x01\x01B\x0e\n" +
+	"resultJson\x88\x01\x01\x12-\n" +
+	"\rlost_children\x18n \x03(\rB\bڙ*\x04\b\x06\x10\x01R\flostChildrenB\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_json\"\xfb\x02\n" +
 	"\x06Failed\x12\x14\n" +

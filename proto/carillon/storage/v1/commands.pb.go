@@ -2784,6 +2784,8 @@ type Completion struct {
 	// Level 5; ignored below it. For a failure, the fields of the same names in the Attempt. They are not part of the digest either.
 	ErrorType     string `protobuf:"bytes,20,opt,name=error_type,json=errorType,proto3" json:"error_type,omitempty"`
 	ErrorLocation string `protobuf:"bytes,21,opt,name=error_location,json=errorLocation,proto3" json:"error_location,omitempty"`
+	// Level 6; ignored below it. For SUCCEEDED, as in carillon.v1.Succeeded. It is not part of the digest either.
+	LostChildren  []uint32 `protobuf:"varint,110,rep,packed,name=lost_children,json=lostChildren,proto3" json:"lost_children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2949,6 +2951,13 @@ func (x *Completion) GetErrorLocation() string {
 		return x.ErrorLocation
 	}
 	return ""
+}
+
+func (x *Completion) GetLostChildren() []uint32 {
+	if x != nil {
+		return x.LostChildren
+	}
+	return nil
 }
 
 // JournalWrites has at most 1,000 items, each with its own result.
@@ -4347,7 +4356,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x17worker_enforces_timeout\x18\n" +
 	" \x01(\bR\x15workerEnforcesTimeout\"D\n" +
 	"\vCompletions\x125\n" +
-	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xa0\x05\n" +
+	"\x05items\x18\x01 \x03(\v2\x1f.carillon.storage.v1.CompletionR\x05items\"\xc5\x05\n" +
 	"\n" +
 	"Completion\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
@@ -4372,7 +4381,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"failedStep\x12\x1d\n" +
 	"\n" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
-	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocationB\x11\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\x12#\n" +
+	"\rlost_children\x18n \x03(\rR\flostChildrenB\x11\n" +
 	"\x0f_received_order\"H\n" +
 	"\rJournalWrites\x127\n" +
 	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\x9b\x05\n" +

@@ -183,7 +183,15 @@ type JournalIndex struct {
 	// Level 5. The job that has replaced the execution, until it has got the signals that no wait has received.
 	Successor string `protobuf:"bytes,33,opt,name=successor,proto3" json:"successor,omitempty"`
 	// Level 5. Set while an undelete sends the journal in pages: SavedJob.saved_ms of their backup.
-	StagedFromMs  int64 `protobuf:"varint,34,opt,name=staged_from_ms,json=stagedFromMs,proto3" json:"staged_from_ms,omitempty"`
+	StagedFromMs int64 `protobuf:"varint,34,opt,name=staged_from_ms,json=stagedFromMs,proto3" json:"staged_from_ms,omitempty"`
+	// Level 6. Set with stopped if the handler has come to its end. The children with Parent.outlives then keep running, except those in
+	// contested, and the journal is kept until they have all ended.
+	Released bool `protobuf:"varint,110,opt,name=released,proto3" json:"released,omitempty"`
+	// Level 6. The sorted positions of the pending children that have taken part in a race.
+	Contested []uint32 `protobuf:"varint,111,rep,packed,name=contested,proto3" json:"contested,omitempty"`
+	// Level 6. The failed children that were requeued while the execution was leased. Unlike those in requeued_children, they do not have
+	// Parent.reported, and their entries are reopened when the attempt is suspended.
+	Rejoining     []string `protobuf:"bytes,112,rep,name=rejoining,proto3" json:"rejoining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -344,6 +352,27 @@ func (x *JournalIndex) GetStagedFromMs() int64 {
 	return 0
 }
 
+func (x *JournalIndex) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
+}
+
+func (x *JournalIndex) GetContested() []uint32 {
+	if x != nil {
+		return x.Contested
+	}
+	return nil
+}
+
+func (x *JournalIndex) GetRejoining() []string {
+	if x != nil {
+		return x.Rejoining
+	}
+	return nil
+}
+
 // JournalStatus describes a journal in a result. It is not stored. carillon.v1.JournalStatus describes the fields.
 type JournalStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -352,6 +381,7 @@ type JournalStatus struct {
 	FreeBytes     uint32                 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	TimeMs        int64                  `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	Cancellation  *JournalEntry          `protobuf:"bytes,5,opt,name=cancellation,proto3" json:"cancellation,omitempty"`
+	MustSuspend   bool                   `protobuf:"varint,110,opt,name=must_suspend,json=mustSuspend,proto3" json:"must_suspend,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -419,6 +449,13 @@ func (x *JournalStatus) GetCancellation() *JournalEntry {
 		return x.Cancellation
 	}
 	return nil
+}
+
+func (x *JournalStatus) GetMustSuspend() bool {
+	if x != nil {
+		return x.MustSuspend
+	}
+	return false
 }
 
 // JournalEntry is one row of a journal. carillon.v1.JournalEntry describes the fields.
@@ -888,7 +925,11 @@ type Parent struct {
 	// cleared this, from level 5.
 	Reported bool `protobuf:"varint,5,opt,name=reported,proto3" json:"reported,omitempty"`
 	// Level 5. The child's carillon.v1.Lease.key_scope, if it has one.
-	KeyScope      string `protobuf:"bytes,6,opt,name=key_scope,json=keyScope,proto3" json:"key_scope,omitempty"`
+	KeyScope string `protobuf:"bytes,6,opt,name=key_scope,json=keyScope,proto3" json:"key_scope,omitempty"`
+	// Level 6. The child keeps running if its parent succeeds, unless it has lost a race.
+	Outlives bool `protobuf:"varint,110,opt,name=outlives,proto3" json:"outlives,omitempty"`
+	// Level 6. Set with reported if the parent cannot have acted on the outcome, or if an operator has said that this does not matter.
+	Detached      bool `protobuf:"varint,111,opt,name=detached,proto3" json:"detached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -965,11 +1006,25 @@ func (x *Parent) GetKeyScope() string {
 	return ""
 }
 
+func (x *Parent) GetOutlives() bool {
+	if x != nil {
+		return x.Outlives
+	}
+	return false
+}
+
+func (x *Parent) GetDetached() bool {
+	if x != nil {
+		return x.Detached
+	}
+	return false
+}
+
 var File_carillon_storage_v1_journal_proto protoreflect.FileDescriptor
 
 const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\xd9\x04\n" +
+	"!carillon/storage/v1/journal.proto\x12\x13carillon.storage.v1\"\xb1\x05\n" +
 	"\fJournalIndex\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\rR\aentries\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12#\n" +
@@ -997,7 +1052,10 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\x11requeued_children\x18\x1f \x03(\tR\x10requeuedChildren\x12)\n" +
 	"\x10child_generation\x18  \x01(\rR\x0fchildGeneration\x12\x1c\n" +
 	"\tsuccessor\x18! \x01(\tR\tsuccessor\x12$\n" +
-	"\x0estaged_from_ms\x18\" \x01(\x03R\fstagedFromMs\"\xd0\x01\n" +
+	"\x0estaged_from_ms\x18\" \x01(\x03R\fstagedFromMs\x12\x1a\n" +
+	"\breleased\x18n \x01(\bR\breleased\x12\x1c\n" +
+	"\tcontested\x18o \x03(\rR\tcontested\x12\x1c\n" +
+	"\trejoining\x18p \x03(\tR\trejoining\"\xf3\x01\n" +
 	"\rJournalStatus\x12\x1d\n" +
 	"\n" +
 	"last_order\x18\x01 \x01(\rR\tlastOrder\x12!\n" +
@@ -1005,7 +1063,8 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x03 \x01(\rR\tfreeBytes\x12\x17\n" +
 	"\atime_ms\x18\x04 \x01(\x03R\x06timeMs\x12E\n" +
-	"\fcancellation\x18\x05 \x01(\v2!.carillon.storage.v1.JournalEntryR\fcancellation\"\x8b\x06\n" +
+	"\fcancellation\x18\x05 \x01(\v2!.carillon.storage.v1.JournalEntryR\fcancellation\x12!\n" +
+	"\fmust_suspend\x18n \x01(\bR\vmustSuspend\"\x8b\x06\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x04kind\x18\x02 \x01(\x0e2 .carillon.storage.v1.JournalKindR\x04kind\x127\n" +
@@ -1057,14 +1116,16 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"deadlineMs\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\afencing\x18\x03 \x01(\x04R\afencing\x12\x1a\n" +
-	"\bfinished\x18\x04 \x01(\bR\bfinished\"\xa9\x01\n" +
+	"\bfinished\x18\x04 \x01(\bR\bfinished\"\xe1\x01\n" +
 	"\x06Parent\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x19\n" +
 	"\bone_shot\x18\x02 \x01(\bR\aoneShot\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
 	"\x05depth\x18\x04 \x01(\rR\x05depth\x12\x1a\n" +
 	"\breported\x18\x05 \x01(\bR\breported\x12\x1b\n" +
-	"\tkey_scope\x18\x06 \x01(\tR\bkeyScope*\xc0\x01\n" +
+	"\tkey_scope\x18\x06 \x01(\tR\bkeyScope\x12\x1a\n" +
+	"\boutlives\x18n \x01(\bR\boutlives\x12\x1a\n" +
+	"\bdetached\x18o \x01(\bR\bdetached*\xc0\x01\n" +
 	"\vJournalKind\x12\x1c\n" +
 	"\x18JOURNAL_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10JOURNAL_KIND_RUN\x10\x01\x12\x16\n" +

@@ -579,9 +579,9 @@ const (
 	RequeueNoteKind_REQUEUE_NOTE_KIND_OUTDATED RequeueNoteKind = 2
 	// The run keeps a result that a later step cannot use. The detail names the step that returned it.
 	RequeueNoteKind_REQUEUE_NOTE_KIND_UNUSABLE_RESULT RequeueNoteKind = 3
-	// The run keeps the result of a step whose payload or headers have changed. The detail names the step.
+	// Below level 6. The run keeps the result of a step whose payload or headers have changed. The detail names the step.
 	RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT RequeueNoteKind = 4
-	// The run keeps steps whose work a cleanup step may have undone. The detail names the cleanup step.
+	// Below level 6. The run keeps steps whose work a cleanup step may have undone. The detail names the cleanup step.
 	RequeueNoteKind_REQUEUE_NOTE_KIND_CLEANED_UP RequeueNoteKind = 5
 )
 
@@ -3714,7 +3714,9 @@ type Requeue struct {
 	// Level 4. DeadLetterOrder.repeat_steps.
 	RepeatedSteps []string `protobuf:"bytes,10,rep,name=repeated_steps,json=repeatedSteps,proto3" json:"repeated_steps,omitempty"`
 	// Level 4. DeadLetterOrder.forget.
-	Forgotten     []string `protobuf:"bytes,11,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
+	Forgotten []string `protobuf:"bytes,11,rep,name=forgotten,proto3" json:"forgotten,omitempty"`
+	// Level 6. DeadLetterOrder.keep_steps.
+	KeptSteps     []string `protobuf:"bytes,110,rep,name=kept_steps,json=keptSteps,proto3" json:"kept_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3822,6 +3824,13 @@ func (x *Requeue) GetRepeatedSteps() []string {
 func (x *Requeue) GetForgotten() []string {
 	if x != nil {
 		return x.Forgotten
+	}
+	return nil
+}
+
+func (x *Requeue) GetKeptSteps() []string {
+	if x != nil {
+		return x.KeptSteps
 	}
 	return nil
 }
@@ -3963,7 +3972,11 @@ type DeadLetterOrder struct {
 	// Level 4. The steps that begin a new generation, with their descendants. Sorted.
 	RepeatSteps []string `protobuf:"bytes,10,rep,name=repeat_steps,json=repeatSteps,proto3" json:"repeat_steps,omitempty"`
 	// Level 4. The names of the journal entries to remove. Sorted.
-	Forget        []string `protobuf:"bytes,11,rep,name=forget,proto3" json:"forget,omitempty"`
+	Forget []string `protobuf:"bytes,11,rep,name=forget,proto3" json:"forget,omitempty"`
+	// Level 6. The steps whose progress is kept although a compensation has run or their input changes. Sorted.
+	KeepSteps []string `protobuf:"bytes,110,rep,name=keep_steps,json=keepSteps,proto3" json:"keep_steps,omitempty"`
+	// Level 6. A child is requeued even if its parent keeps the failure.
+	Detach        bool `protobuf:"varint,111,opt,name=detach,proto3" json:"detach,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4080,6 +4093,20 @@ func (x *DeadLetterOrder) GetForget() []string {
 		return x.Forget
 	}
 	return nil
+}
+
+func (x *DeadLetterOrder) GetKeepSteps() []string {
+	if x != nil {
+		return x.KeepSteps
+	}
+	return nil
+}
+
+func (x *DeadLetterOrder) GetDetach() bool {
+	if x != nil {
+		return x.Detach
+	}
+	return false
 }
 
 // RangeVerdict records why a job's occurrences from from_ms to to_ms produced no executions.
@@ -8001,7 +8028,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x16\n" +
 	"\x06stream\x18\x04 \x01(\rR\x06stream\x12\x12\n" +
-	"\x04text\x18\x05 \x01(\tR\x04text\"\xd2\x02\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\"\xf1\x02\n" +
 	"\aRequeue\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x0e\n" +
@@ -8018,14 +8045,16 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"jobVersion\x12%\n" +
 	"\x0erepeated_steps\x18\n" +
 	" \x03(\tR\rrepeatedSteps\x12\x1c\n" +
-	"\tforgotten\x18\v \x03(\tR\tforgotten\"F\n" +
+	"\tforgotten\x18\v \x03(\tR\tforgotten\x12\x1d\n" +
+	"\n" +
+	"kept_steps\x18n \x03(\tR\tkeptSteps\"F\n" +
 	"\fRequeueNotes\x126\n" +
 	"\x05notes\x18\x01 \x03(\v2 .carillon.storage.v1.RequeueNoteR\x05notes\"\x98\x01\n" +
 	"\vRequeueNote\x128\n" +
 	"\x04kind\x18\x01 \x01(\x0e2$.carillon.storage.v1.RequeueNoteKindR\x04kind\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12!\n" +
 	"\fexecution_id\x18\x03 \x01(\tR\vexecutionId\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\tR\x06detail\"\x9b\x03\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xd2\x03\n" +
 	"\x0fDeadLetterOrder\x12\x0e\n" +
 	"\x02by\x18\x01 \x01(\tR\x02by\x12\x1d\n" +
 	"\n" +
@@ -8041,7 +8070,10 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x16use_current_definition\x18\t \x01(\bR\x14useCurrentDefinition\x12!\n" +
 	"\frepeat_steps\x18\n" +
 	" \x03(\tR\vrepeatSteps\x12\x16\n" +
-	"\x06forget\x18\v \x03(\tR\x06forget\"\x85\x01\n" +
+	"\x06forget\x18\v \x03(\tR\x06forget\x12\x1d\n" +
+	"\n" +
+	"keep_steps\x18n \x03(\tR\tkeepSteps\x12\x16\n" +
+	"\x06detach\x18o \x01(\bR\x06detach\"\x85\x01\n" +
 	"\fRangeVerdict\x12\x17\n" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
 	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\x12\x14\n" +

@@ -92,8 +92,8 @@ type ExecutionServiceClient interface {
 	//
 	// It fails with already_exists if request_id was used with different changes, or with failed_precondition if to_queue
 	// is draining. A dead letter stays if an unfinished job has its unique key, its job was deleted, its queue is
-	// draining or it cannot take the changes. That is reported as the warning not_requeued, or as failed_precondition if no
-	// listed id was requeued.
+	// draining, it cannot take the changes, or its failure may have been compensated (see keep_steps and detach). That is
+	// reported in task.refused_count and the warning not_requeued, or as failed_precondition if no listed id was requeued.
 	RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error)
 	// PurgeDeadLetters permanently deletes dead letters, selected by id or by filter. Ids that are not dead letters are
 	// ignored. The operation is durable and resumable.
@@ -238,8 +238,8 @@ type ExecutionServiceHandler interface {
 	//
 	// It fails with already_exists if request_id was used with different changes, or with failed_precondition if to_queue
 	// is draining. A dead letter stays if an unfinished job has its unique key, its job was deleted, its queue is
-	// draining or it cannot take the changes. That is reported as the warning not_requeued, or as failed_precondition if no
-	// listed id was requeued.
+	// draining, it cannot take the changes, or its failure may have been compensated (see keep_steps and detach). That is
+	// reported in task.refused_count and the warning not_requeued, or as failed_precondition if no listed id was requeued.
 	RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error)
 	// PurgeDeadLetters permanently deletes dead letters, selected by id or by filter. Ids that are not dead letters are
 	// ignored. The operation is durable and resumable.

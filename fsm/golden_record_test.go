@@ -24,6 +24,7 @@ func recordGoldenLogs(t *testing.T) {
 		t.Fatalf("level %d is already recorded, and the logs of a released level must never change", MaxLevel)
 	}
 	logs := map[string]*recorder{"upgrade": newRecorder(1, 1), "repair": recordRepairs(t), "durable": recordDurableSteps(t)}
+	logs["stranded"] = recordStrandedJobs(t)
 	logs["upgrade"].history(t, asDeadLetters, 300)
 	logs["upgrade"].expireEverything()
 	logs["upgrade"].seal()
@@ -63,6 +64,19 @@ func recordDurableSteps(t *testing.T) *recorder {
 	used.requireValues(t, storagev1.JournalKind(0))
 	r.deleteAndExpireAll()
 	return r
+}
+
+// recordStrandedJobs repairs jobs that still wait for a pause that has ended, which random traffic seldom leaves behind.
+func recordStrandedJobs(t *testing.T) *recorder {
+	sh := recurringShard(3)
+	sh.do(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 1, Paused: true}})
+	sh.now += 2 * bound.HourMS
+	sh.do(&storagev1.Command{Advance: &storagev1.Advance{}})
+	sh.damage(metaChanged(func(m *storagev1.Meta) { m.Parked = 0 }))
+	sh.do(&storagev1.Command{PutQueue: &storagev1.QueueSettings{Name: "q", Version: 2}})
+	sh.resolve(t)
+	sh.play(60)
+	return sh.recorder
 }
 
 func isJournalIndex(key, _ []byte) bool {

@@ -19,7 +19,7 @@ import (
 // run `go test ./fsm -run TestGoldenLogs -record`, and then raise releasedLevel and MaxLevel.
 
 // releasedLevel is the highest level whose behaviour can no longer change.
-const releasedLevel = 4
+const releasedLevel = 5
 
 var record = flag.Bool("record", false, "record the golden logs of MaxLevel, unless it is released")
 

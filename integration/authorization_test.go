@@ -353,7 +353,7 @@ func TestEventsHoldNoProtectedField(t *testing.T) {
 	s.complete(succeeded(s.claim("w", "default", 1, 30*time.Second)[0], "w", plantedMarker), succeededState)
 	s.stop()
 	rows := map[bool]string{}
-	err := store.Inspect(filepath.Join(s.dir, "pebble"), store.Options{}, func(engine store.Engine) error {
+	err := store.Inspect(filepath.Join(s.dir, "pebble"), store.Options{}, func(engine store.Source) error {
 		reader := store.NewReader(engine, 1)
 		reader.Scan([]byte{'a'}, []byte{'z'}, func(key, value []byte) bool {
 			rows[key[0] == fsm.KindEvent] += string(value)

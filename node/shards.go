@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -17,7 +15,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
-	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/observe"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -143,29 +140,4 @@ func (n *Node) runReplicas(ctx context.Context) error {
 		n.terminator.StorageFailed(err)
 	}
 	return nil
-}
-
-// loadReplicas reads the state of this store's replicas. It also returns the latest timestamp that any of them has applied, because
-// the node's clock must not start before it.
-func (n *Node) loadReplicas() (replicas []replica.ReplicaState, lastStampMS int64, err error) {
-	if replicas, err = replica.LoadAll(n.local.Engine); err != nil {
-		return nil, 0, err
-	}
-	m := n.local.Map.Current()
-	isMissing := func(id uint32) bool {
-		_, ok := hosted.HolderOf(replicas, m, id)
-		return !ok
-	}
-	if !n.cfg.clustered() && slices.ContainsFunc(m.Shards(), isMissing) {
-		return nil, 0, fmt.Errorf("open store: the slot map has %d shards, but there are only %d replicas in %s; %s",
-			len(m.Shards()), len(replicas), n.dir.PebbleDir(), n.cfg.remedy())
-	}
-	for _, state := range replicas {
-		r := store.NewReader(n.local.Engine, state.Shard)
-		lastStampMS = max(lastStampMS, fsm.ReadMeta(r).GetClockMs())
-		if err := r.Err(); err != nil {
-			return nil, 0, err
-		}
-	}
-	return replicas, lastStampMS, nil
 }

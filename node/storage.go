@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/carillon-scheduler/carillon/internal/server/lineage"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
+	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -34,7 +35,7 @@ func (n *Node) openStore() (err error) {
 	if id := n.keys.ReplacedKeyID(); id != "" {
 		n.logger.Info("rotated the encryption key; this node no longer needs the old one", "old_key_id", id)
 	}
-	n.local.Engine, err = store.OpenPebble(n.dir.PebbleDir(), n.storeOptions())
+	n.local.Engine, err = replica.OpenStore(n.dir.PebbleDir(), n.storeOptions())
 	return err
 }
 

@@ -132,7 +132,7 @@ func wantRefusal(t *testing.T, f files, text string) {
 	fs := f.disk(t)
 	options := roomy
 	options.FS = fs
-	inspectErr := store.Inspect("data", options, func(store.Engine) error { return nil })
+	inspectErr := store.Inspect("data", options, func(store.Source) error { return nil })
 	engine, openErr := openRoomy(fs, io.Discard)
 	if openErr == nil {
 		mustClose(t, engine)

@@ -154,7 +154,7 @@ func crashedStore(t *testing.T, key []byte) (crashed, crashedLater files) {
 
 // inspectRows counts a store's rows.
 func inspectRows(t *testing.T, fs vfs.FS, key []byte) (rows int, err error) {
-	err = store.Inspect("data", keyed(fs, key), func(engine store.Engine) error {
+	err = store.Inspect("data", keyed(fs, key), func(engine store.Source) error {
 		rows = len(contents(t, engine, nil, nil))
 		return nil
 	})
@@ -181,7 +181,7 @@ func TestDamageToAnEncryptedStoreIsRefused(t *testing.T) {
 		"truncated table":        crashed.edited("*.sst", cut(1)),
 		"corrupt table nonce":    crashed.edited("*.sst", flipAt(20)),
 	} {
-		err := store.Inspect("data", keyed(f.disk(t), testKey), func(engine store.Engine) error {
+		err := store.Inspect("data", keyed(f.disk(t), testKey), func(engine store.Source) error {
 			_, _, err := engine.Get([]byte("row000001"))
 			return err
 		})

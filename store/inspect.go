@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Inspect opens the database in dir read-only, checks it, and calls read with it. It changes nothing on disk and takes no
-// lock: the caller must keep writers away. A directory that is missing or empty, or in which the creation of a database was
-// interrupted, is not an error: read is not called. The engine is valid until read returns, and read must not close it.
-// Options.OnFatal is not called: every failure is returned, and one that damage caused wraps ErrDamaged.
-func Inspect(dir string, options Options, read func(Engine) error) error {
+// Inspect opens the database in dir read-only, checks it, and calls read with its rows, which are valid until read returns. It changes
+// nothing on disk and takes no lock: the caller must keep writers away. A directory that is missing or empty, or in which the creation of
+// a database was interrupted, is not an error: it has no rows. Options.OnFatal is not called: every failure is returned, and one that
+// damage caused wraps ErrDamaged.
+func Inspect(dir string, options Options, read func(Source) error) error {
 	if err := options.complete(); err != nil {
 		return fmt.Errorf("open store %s: %w", dir, err)
 	}
@@ -27,7 +27,7 @@ func Inspect(dir string, options Options, read func(Engine) error) error {
 	if err != nil {
 		return fmt.Errorf("open store %s: %w", dir, err)
 	} else if p == nil {
-		return nil
+		return read(OpenMemory())
 	}
 	err = cmp.Or(read(p), p.Close())
 	if failure := p.failed(); failure != nil {

@@ -78,7 +78,7 @@ func TestFixtureHasEveryKindOfRow(t *testing.T) { forEachRelease(t, 1, expectEve
 
 func expectEveryKindOfRow(t *testing.T, f *fixture) {
 	found := map[string]bool{}
-	err := store.Inspect(filepath.Join(unpackFixture(t, f, stoppedArchive), "pebble"), store.Options{}, func(engine store.Engine) error {
+	err := store.Inspect(filepath.Join(unpackFixture(t, f, stoppedArchive), "pebble"), store.Options{}, func(engine store.Source) error {
 		rows, err := engine.NewIter(nil, nil)
 		if err != nil {
 			return err

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
+	"github.com/carillon-scheduler/carillon/node/startup"
 	"github.com/carillon-scheduler/carillon/store"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -168,9 +170,8 @@ func (n *node) start() {
 		return
 	}
 	n.failed, n.full = false, false
-	states, err := replica.LoadAll(n.engine)
-	m, mapErr := n.loadMap()
-	if err := errors.Join(err, mapErr); err != nil {
+	m, states, err := n.openDisk()
+	if err != nil {
 		n.c.fail("%s: start: %w", n.name, err)
 		return
 	}
@@ -213,6 +214,21 @@ func (n *node) start() {
 		n.startArchiver(cfg.ArchiveLogBytes)
 	}
 	n.poke()
+}
+
+// openDisk checks and opens the disk as a real node does, and returns the last map that has survived on it and its replicas.
+func (n *node) openDisk() (*shard.Map, []replica.ReplicaState, error) {
+	starting := startup.Node{Name: n.name, IsClustered: len(n.c.peers) > 1, Dir: n.store}
+	stored, err := starting.Inspect(n.engine)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := replica.FinishRemovals(n.engine); err != nil {
+		return nil, nil, err
+	}
+	m := cmp.Or(stored.Map, n.joinedWith)
+	states, _, err := starting.LoadReplicas(n.engine, m)
+	return m, states, err
 }
 
 // openMachine opens a shard's state machine, wrapped so that the model sees every entry.

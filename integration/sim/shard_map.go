@@ -52,15 +52,6 @@ func (n *node) lacksChild(id uint32) bool {
 	return !ok && !n.c.layout.First().Has(id)
 }
 
-// loadMap returns the last map that has survived on the node's disk.
-func (n *node) loadMap() (*shard.Map, error) {
-	row, ok, err := n.engine.Get(mapKey)
-	if err != nil || !ok {
-		return n.joinedWith, err
-	}
-	return shard.DecodeMap(row)
-}
-
 // learnMap saves, uses and broadcasts a map if it is newer than the node's. It checks M1: the map has only splits that are sealed.
 func (n *node) learnMap(m *shard.Map) {
 	if m.Version() <= n.shards.Current().Version() {

@@ -74,6 +74,8 @@ type Config struct {
 	journals bool
 	// isWide runs nine nodes with nine shards. It excludes Splits and Regions.
 	isWide bool
+	// isSingle runs one node, which keeps its disk. It excludes Regions and isWide.
+	isSingle bool
 	Faults Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
@@ -265,6 +267,8 @@ func (c *cluster) play() error {
 		nodes = regionNodes
 	} else if c.cfg.isWide {
 		nodes = wideNodes
+	} else if c.cfg.isSingle {
+		nodes = 1
 	}
 	if err := c.form(nodes); err != nil {
 		return err

@@ -296,6 +296,9 @@ func (n *node) forget() {
 
 // whole reports whether every shard has reached its desired membership and has all of its disks.
 func (c *cluster) whole() bool {
+	if len(c.nodes) == 1 {
+		return false // no other node has a copy
+	}
 	for _, s := range c.plane.view.Wanted {
 		a, ok := c.plane.view.Actual[s.ID]
 		if !ok || a.Gen != s.Gen {

@@ -83,44 +83,33 @@ func writeNewReplica(b store.Batch, shard uint32, self identity, start position,
 	b.Set(rowKey(shard, fsm.KindTruncated), encodePosition(start))
 }
 
-// Load reads a shard's replica; ok is false if this store has none. If a crash interrupted the replica's removal, Load
-// deletes the remaining rows. An error names the row that is missing, unreadable or inconsistent with another.
-func Load(engine store.Engine, shard uint32) (s ReplicaState, ok bool, err error) {
+// Load reads a shard's replica; ok is false if this store has none, or only the remains of a removed one. An error names the row that is
+// missing, unreadable or inconsistent with another. The replica's log continues to read from source.
+func Load(source store.Source, shard uint32) (s ReplicaState, ok bool, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("load replica of shard %d: %w", shard, err)
 		}
 	}()
-	row, ok, err := engine.Get(rowKey(shard, fsm.KindConfState))
-	if err != nil || !ok {
+	self, exists, isRemoved, err := loadIdentity(source, shard)
+	if err != nil || !exists || isRemoved {
 		return ReplicaState{}, false, err
 	}
-	self, err := decodeIdentity(row)
-	if err != nil {
-		return ReplicaState{}, false, fmt.Errorf("configuration: %w", err)
-	}
-	next, err := loadTombstone(engine, shard)
-	if err != nil {
-		return ReplicaState{}, false, fmt.Errorf("tombstone: %w", err)
-	}
-	if self.id < next {
-		return ReplicaState{}, false, sweep(engine, shard)
-	}
 	s = ReplicaState{Shard: shard, ID: self.id, conf: self.conf, gen: self.gen, Stores: self.stores}
-	if s.hard, err = loadRow(engine, shard, fsm.KindHardState, decodeHardState); err != nil {
+	if s.hard, err = loadRow(source, shard, fsm.KindHardState, decodeHardState); err != nil {
 		return ReplicaState{}, false, fmt.Errorf("hard state: %w", err)
 	}
-	if s.applied, err = loadRow(engine, shard, fsm.KindApplied, decodeApplied); err != nil {
+	if s.applied, err = loadRow(source, shard, fsm.KindApplied, decodeApplied); err != nil {
 		return ReplicaState{}, false, fmt.Errorf("applied index: %w", err)
 	}
-	truncated, err := loadRow(engine, shard, fsm.KindTruncated, decodePosition)
+	truncated, err := loadRow(source, shard, fsm.KindTruncated, decodePosition)
 	if err != nil {
 		return ReplicaState{}, false, fmt.Errorf("truncated index: %w", err)
 	}
-	if s.log, err = loadLog(engine, shard, truncated); err != nil {
+	if s.log, err = loadLog(source, shard, truncated); err != nil {
 		return ReplicaState{}, false, err
 	}
-	if s.copy, err = loadCopy(engine, shard); err != nil {
+	if s.copy, err = loadCopy(source, shard); err != nil {
 		return ReplicaState{}, false, err
 	}
 	s.hard.commit = max(s.applied.index, s.hard.commit)
@@ -129,6 +118,22 @@ func Load(engine store.Engine, shard uint32) (s ReplicaState, ok bool, err error
 	}
 	s.log.start.hard, s.log.start.conf = s.hard, s.conf
 	return s, true, nil
+}
+
+// loadIdentity reads the identity of a shard's replica. isRemoved is set if its tombstone has been written, but its rows remain.
+func loadIdentity(source store.Source, shard uint32) (self identity, exists, isRemoved bool, err error) {
+	row, exists, err := source.Get(rowKey(shard, fsm.KindConfState))
+	if err != nil || !exists {
+		return self, false, false, err
+	}
+	if self, err = decodeIdentity(row); err != nil {
+		return self, false, false, fmt.Errorf("configuration: %w", err)
+	}
+	next, err := loadTombstone(source, shard)
+	if err != nil {
+		return self, false, false, fmt.Errorf("tombstone: %w", err)
+	}
+	return self, true, self.id < next, nil
 }
 
 func loadRow[T any](source store.Source, shard uint32, kind byte, decode func([]byte) (T, error)) (T, error) {
@@ -145,9 +150,9 @@ func loadRow[T any](source store.Source, shard uint32, kind byte, decode func([]
 
 // loadLog reads the terms and sizes of the log entries after truncated. The entries themselves stay on disk until raft
 // requests them.
-func loadLog(engine store.Engine, shard uint32, truncated position) (*raftLog, error) {
-	l := &raftLog{engine: engine, shard: shard, truncated: truncated, last: truncated.index, terms: []position{truncated}}
-	iter, err := engine.NewIter(logKey(shard, truncated.index+1), logKeyEnd(shard))
+func loadLog(source store.Source, shard uint32, truncated position) (*raftLog, error) {
+	l := &raftLog{source: source, shard: shard, truncated: truncated, last: truncated.index, terms: []position{truncated}}
+	iter, err := source.NewIter(logKey(shard, truncated.index+1), logKeyEnd(shard))
 	if err != nil {
 		return nil, fmt.Errorf("log: %w", err)
 	}

@@ -35,15 +35,7 @@ func ReadLogTails(source store.Source) (tails []LogTail, err error) {
 
 // readLogTail returns the zero position for a shard without a replica, and for a replica that is empty or being removed.
 func readLogTail(source store.Source, shard uint32) (position, error) {
-	row, ok, err := source.Get(rowKey(shard, fsm.KindConfState))
-	if err != nil || !ok {
-		return position{}, err
-	}
-	self, err := decodeIdentity(row)
-	if err != nil {
-		return position{}, err
-	}
-	if next, err := loadTombstone(source, shard); err != nil || self.id < next {
+	if _, exists, isRemoved, err := loadIdentity(source, shard); err != nil || !exists || isRemoved {
 		return position{}, err
 	}
 	applied, err := loadRow(source, shard, fsm.KindApplied, decodeApplied)
@@ -97,18 +89,16 @@ func Detach(engine store.Engine, shard uint32) error {
 func KeepOnly(engine store.Engine, keep func(shard uint32) bool) error {
 	b := engine.NewBatch()
 	b.DeleteRange(tombstoneKey(0), store.AppendKey(nil, 0, []byte{kindTombstone + 1}))
-	for next := uint32(1); next <= store.MaxShard; next++ {
-		shard, ok, err := nextShard(engine, next)
-		if err != nil {
-			return err
-		} else if !ok {
-			break
-		}
-		if next = shard; !keep(shard) {
+	err := eachShard(engine, func(shard uint32) error {
+		if !keep(shard) {
 			b.DeleteRange(store.Span(shard))
 			b.Delete(copyKey(shard))
 		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
-	_, err := engine.Commit(b, false)
+	_, err = engine.Commit(b, false)
 	return err
 }

@@ -95,26 +95,36 @@ func createLearner(engine store.Engine, shard uint32, id, gen uint64, faults Fau
 }
 
 // LoadAll loads every replica on the store, sorted by shard.
-func LoadAll(engine store.Engine) ([]ReplicaState, error) {
-	var states []ReplicaState
+func LoadAll(source store.Source) (states []ReplicaState, err error) {
+	err = eachShard(source, func(shard uint32) error {
+		s, exists, err := Load(source, shard)
+		if exists {
+			states = append(states, s)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return states, nil
+}
+
+// eachShard calls visit for each shard that has rows, in ascending order, until it returns an error.
+func eachShard(source store.Source, visit func(shard uint32) error) error {
 	for next := uint32(1); next <= store.MaxShard; next++ {
-		shard, ok, err := nextShard(engine, next)
+		shard, ok, err := nextShard(source, next)
 		if err != nil {
-			return nil, fmt.Errorf("load replicas: %w", err)
+			return fmt.Errorf("list the shards of the store: %w", err)
 		}
 		if !ok {
 			break
 		}
+		if err := visit(shard); err != nil {
+			return err
+		}
 		next = shard
-		s, exists, err := Load(engine, shard)
-		if err != nil {
-			return nil, err
-		}
-		if exists {
-			states = append(states, s)
-		}
 	}
-	return states, nil
+	return nil
 }
 
 // nextShard returns the lowest shard at or above from that has rows.
@@ -130,14 +140,33 @@ func nextShard(source store.Source, from uint32) (shard uint32, ok bool, err err
 	return shard, ok, closeAfter(iter, iter.Error())
 }
 
-// sweep deletes the rows of a replica whose removal was interrupted by a crash after its tombstone was written.
-func sweep(engine store.Engine, shard uint32) error {
-	b := engine.NewBatch()
-	b.DeleteRange(store.Span(shard))
-	if _, err := engine.Commit(b, false); err != nil {
-		return fmt.Errorf("sweep removed replica: %w", err)
+// OpenStore opens a node's store for writing, and finishes the removals that a crash has interrupted.
+func OpenStore(dir string, options store.Options) (*store.Pebble, error) {
+	engine, err := store.OpenPebble(dir, options)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	if err := FinishRemovals(engine); err != nil {
+		return nil, errors.Join(err, engine.Close())
+	}
+	return engine, nil
+}
+
+// FinishRemovals deletes the rows of the replicas whose tombstones were written just before a crash. It must precede any other write to
+// the store. It does not sync, because later writes become durable after it.
+func FinishRemovals(engine store.Engine) error {
+	return eachShard(engine, func(shard uint32) error {
+		_, _, isRemoved, err := loadIdentity(engine, shard)
+		if err == nil && isRemoved {
+			b := engine.NewBatch()
+			b.DeleteRange(store.Span(shard))
+			_, err = engine.Commit(b, false)
+		}
+		if err != nil {
+			return fmt.Errorf("load replica of shard %d: %w", shard, err)
+		}
+		return nil
+	})
 }
 
 // removal tracks a replica that is being removed. Its tombstone is written and synced, and then its rows are deleted.

@@ -17,7 +17,7 @@ import (
 // Entries appended in a turn are visible here immediately, before their batch is committed. Raft reads them from here
 // only after it has been notified that they are durable.
 type raftLog struct {
-	engine store.Engine
+	source store.Source
 	shard  uint32
 	// start is handed to raft once, when its group is opened.
 	start struct {
@@ -113,7 +113,7 @@ func (l *raftLog) readRows(lo, hi, maxSize uint64) (entries []*raftpb.Entry, err
 			entries, err = nil, &storageError{fmt.Errorf("read log of shard %d: %w", l.shard, err)}
 		}
 	}()
-	iter, err := l.engine.NewIter(logKey(l.shard, lo), logKey(l.shard, hi))
+	iter, err := l.source.NewIter(logKey(l.shard, lo), logKey(l.shard, hi))
 	if err != nil {
 		return nil, err
 	}

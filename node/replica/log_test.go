@@ -14,7 +14,7 @@ import (
 
 func newTestLog(engine store.Engine) *raftLog {
 	return &raftLog{
-		engine: engine, shard: 1, truncated: groupStart, last: groupStart.index, terms: []position{groupStart},
+		source: engine, shard: 1, truncated: groupStart, last: groupStart.index, terms: []position{groupStart},
 	}
 }
 

@@ -370,6 +370,9 @@ func TestCrashInARemoval(t *testing.T) {
 				}
 				continue
 			}
+			if err := FinishRemovals(left); err != nil {
+				t.Fatal(err)
+			}
 			if err := CreateLearner(left, 7, 4, 3); !errors.Is(err, ErrReplicaGone) {
 				t.Fatalf("%d turns, %d commits kept: replica 4 again: %v", stop, keep, err)
 			}

@@ -116,7 +116,7 @@ func (r *Rescue) open(ctx context.Context, dataDir, keyFile string) error {
 		Cluster: ident.ClusterID, Node: ident.Name, Store: ident.StoreUUID, Begun: r.dir.RescueBegun(),
 		Others: []RescueStore{}, Shards: []RescueShard{},
 	}
-	r.engine, err = store.OpenPebble(r.dir.PebbleDir(), store.Options{
+	r.engine, err = replica.OpenStore(r.dir.PebbleDir(), store.Options{
 		Logger: r.logger, OnFatal: r.fatal, EncryptionKey: encryption.StoreKey(),
 	})
 	if err != nil {

@@ -123,7 +123,7 @@ func (d *Dir) Encrypt(ctx context.Context, file KeyFile, options store.Options) 
 	if err := d.checkSpaceToEncrypt(); err != nil {
 		return err
 	}
-	check := func() error { return store.Inspect(d.PebbleDir(), options, func(store.Engine) error { return nil }) }
+	check := func() error { return store.Inspect(d.PebbleDir(), options, func(store.Source) error { return nil }) }
 	if !converting {
 		if err := check(); err != nil {
 			return err

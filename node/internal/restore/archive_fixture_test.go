@@ -226,7 +226,7 @@ func (c *cluster) restore(at time.Time, options restore.Options, wantJobs int) m
 	if result.Encrypted {
 		return metas
 	}
-	must(c.t, store.Inspect(filepath.Join(options.DataDir, "pebble"), store.Options{}, func(engine store.Engine) error {
+	must(c.t, store.Inspect(filepath.Join(options.DataDir, "pebble"), store.Options{}, func(engine store.Source) error {
 		slots, err := hosted.LoadMap(engine)
 		must(c.t, err)
 		replicas, err := replica.LoadAll(engine)

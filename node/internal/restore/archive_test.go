@@ -433,7 +433,7 @@ func TestAnInterruptedPartOfAPlanIsResumed(t *testing.T) {
 		if result.Jobs != jobs || result.Violations != 0 || result.Shards != len(node.Shards) {
 			t.Errorf("%s has %+v, want %d jobs", node.Name, result, jobs)
 		}
-		must(t, store.Inspect(filepath.Join(options.DataDir, "pebble"), store.Options{}, func(engine store.Engine) error {
+		must(t, store.Inspect(filepath.Join(options.DataDir, "pebble"), store.Options{}, func(engine store.Source) error {
 			got, err := hosted.LoadUnregistered(engine)
 			if want := (hosted.Unregistered{Origin: plan.ID(), Node: node.Name, FirstNode: "n1"}); got != want {
 				t.Errorf("the store will register as %+v, want %+v", got, want)

@@ -1646,6 +1646,9 @@ type CreateJob struct {
 	// Level 4. With auto_tag, the tag generation at which the shard of the other id had no receipt, or 0 on the first
 	// proposal. It is not part of the request's hash.
 	TagGeneration uint64 `protobuf:"varint,70,opt,name=tag_generation,json=tagGeneration,proto3" json:"tag_generation,omitempty"`
+	// Level 6. A request has one hash with Template.safe_defaults and one without. This is the one that hash is not. It finds the receipt
+	// of a try that was accepted with the other defaults, and is never stored.
+	OtherHash     []byte `protobuf:"bytes,100,opt,name=other_hash,json=otherHash,proto3" json:"other_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1860,6 +1863,13 @@ func (x *CreateJob) GetTagGeneration() uint64 {
 		return x.TagGeneration
 	}
 	return 0
+}
+
+func (x *CreateJob) GetOtherHash() []byte {
+	if x != nil {
+		return x.OtherHash
+	}
+	return nil
 }
 
 // UpdateJob changes the named fields; pausing and resuming are updates of state.
@@ -4248,7 +4258,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"B\n" +
 	"\n" +
 	"CreateJobs\x124\n" +
-	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xad\b\n" +
+	"\x05items\x18\x01 \x03(\v2\x1e.carillon.storage.v1.CreateJobR\x05items\"\xcc\b\n" +
 	"\tCreateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12\x12\n" +
@@ -4278,7 +4288,9 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x10create_before_ms\x18C \x01(\x03R\x0ecreateBeforeMs\x12#\n" +
 	"\rafter_refusal\x18D \x01(\bR\fafterRefusal\x12\x19\n" +
 	"\bauto_tag\x18E \x01(\bR\aautoTag\x12%\n" +
-	"\x0etag_generation\x18F \x01(\x04R\rtagGeneration\"\xf7\x06\n" +
+	"\x0etag_generation\x18F \x01(\x04R\rtagGeneration\x12\x1d\n" +
+	"\n" +
+	"other_hash\x18d \x01(\fR\totherHash\"\xf7\x06\n" +
 	"\tUpdateJob\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12'\n" +

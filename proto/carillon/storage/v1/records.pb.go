@@ -1538,7 +1538,12 @@ type Template struct {
 	// Level 5. How long a cancelled handler may clean up. 0 means that it does not.
 	CleanupTimeoutMs int64 `protobuf:"varint,18,opt,name=cleanup_timeout_ms,json=cleanupTimeoutMs,proto3" json:"cleanup_timeout_ms,omitempty"`
 	// Level 5. An execution that may have started is not delivered again unless it is requeued.
-	AtMostOnce    bool `protobuf:"varint,19,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	AtMostOnce bool `protobuf:"varint,19,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
+	// Level 6. The job was created with the defaults of version 0.6.0, which fsm/internal/spec/defaults.go lists. It never changes, and
+	// is not part of a request's hash.
+	SafeDefaults bool `protobuf:"varint,100,opt,name=safe_defaults,json=safeDefaults,proto3" json:"safe_defaults,omitempty"`
+	// Level 6. The job has a debounce key and safe_defaults, so its execution may wait for a predecessor or have a successor.
+	Debounced     bool `protobuf:"varint,101,opt,name=debounced,proto3" json:"debounced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1702,6 +1707,20 @@ func (x *Template) GetCleanupTimeoutMs() int64 {
 func (x *Template) GetAtMostOnce() bool {
 	if x != nil {
 		return x.AtMostOnce
+	}
+	return false
+}
+
+func (x *Template) GetSafeDefaults() bool {
+	if x != nil {
+		return x.SafeDefaults
+	}
+	return false
+}
+
+func (x *Template) GetDebounced() bool {
+	if x != nil {
+		return x.Debounced
 	}
 	return false
 }
@@ -2039,8 +2058,12 @@ type Job struct {
 	// Level 5. The latest jitter offsets that updates have replaced, newest first. They are needed to find the ready executions
 	// that were created with them.
 	FormerOffsetsMs []int64 `protobuf:"varint,82,rep,packed,name=former_offsets_ms,json=formerOffsetsMs,proto3" json:"former_offsets_ms,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Level 6. The job of the same debounce key that had started and was unfinished when this one was created.
+	Predecessor string `protobuf:"bytes,100,opt,name=predecessor,proto3" json:"predecessor,omitempty"`
+	// Level 6. The job of the same debounce key that waits for this one. It is cleared when this job's execution ends.
+	Successor     string `protobuf:"bytes,101,opt,name=successor,proto3" json:"successor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -2449,6 +2472,20 @@ func (x *Job) GetFormerOffsetsMs() []int64 {
 		return x.FormerOffsetsMs
 	}
 	return nil
+}
+
+func (x *Job) GetPredecessor() string {
+	if x != nil {
+		return x.Predecessor
+	}
+	return ""
+}
+
+func (x *Job) GetSuccessor() string {
+	if x != nil {
+		return x.Successor
+	}
+	return ""
 }
 
 // Undeletion is what a shard knew about a job's deletion when it restored the job.
@@ -7772,7 +7809,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12$\n" +
 	"\x0emax_elapsed_ms\x18\a \x01(\x03R\fmaxElapsedMs\x12,\n" +
 	"\x12strict_max_elapsed\x18\b \x01(\bR\x10strictMaxElapsed\x12\x16\n" +
-	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xe8\x05\n" +
+	"\x06pinned\x18\t \x01(\rR\x06pinned\"\xab\x06\n" +
 	"\bTemplate\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x1a\n" +
 	"\bpriority\x18\x02 \x01(\rR\bpriority\x12!\n" +
@@ -7795,7 +7832,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x0erun_timeout_ms\x18\x11 \x01(\x03R\frunTimeoutMs\x12,\n" +
 	"\x12cleanup_timeout_ms\x18\x12 \x01(\x03R\x10cleanupTimeoutMs\x12 \n" +
 	"\fat_most_once\x18\x13 \x01(\bR\n" +
-	"atMostOnce\"L\n" +
+	"atMostOnce\x12#\n" +
+	"\rsafe_defaults\x18d \x01(\bR\fsafeDefaults\x12\x1c\n" +
+	"\tdebounced\x18e \x01(\bR\tdebounced\"L\n" +
 	"\bSequence\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x13continue_on_failure\x18\x02 \x01(\bR\x11continueOnFailure\"\xd7\x04\n" +
@@ -7819,7 +7858,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
 	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\x12 \n" +
 	"\fat_most_once\x18\x11 \x01(\bR\n" +
-	"atMostOnce\"\xe2\x10\n" +
+	"atMostOnce\"\xa2\x11\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -7888,7 +7927,9 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\vhas_journal\x18P \x01(\bR\n" +
 	"hasJournal\x123\n" +
 	"\x06parent\x18Q \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x12*\n" +
-	"\x11former_offsets_ms\x18R \x03(\x03R\x0fformerOffsetsMs\"q\n" +
+	"\x11former_offsets_ms\x18R \x03(\x03R\x0fformerOffsetsMs\x12 \n" +
+	"\vpredecessor\x18d \x01(\tR\vpredecessor\x12\x1c\n" +
+	"\tsuccessor\x18e \x01(\tR\tsuccessor\"q\n" +
 	"\n" +
 	"Undeletion\x12\x1d\n" +
 	"\n" +

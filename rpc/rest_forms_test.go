@@ -1,9 +1,6 @@
 package rpc
 
-import (
-	"strings"
-	"testing"
-)
+import "testing"
 
 func TestAWordIsNotTakenForBase64(t *testing.T) {
 	a := newAPI(t, newFakeBackend(1), Options{})
@@ -29,16 +26,5 @@ func TestAPatchWithAnEmptyValueNamesTheMaskThatClearsIt(t *testing.T) {
 	job := a.json(a.do("PATCH", "/v1/jobs/j?updateMask=priority,labels", `{"labels":{},"priority":1}`))
 	if job["labels"] != nil || job["warnings"] != nil {
 		t.Errorf("with the mask, the job is %v", job)
-	}
-}
-
-func TestAnIdempotencyKeyThatACallCannotUseGetsAWarning(t *testing.T) {
-	a := newAPI(t, newFakeBackend(1), Options{})
-	claim := a.do("POST", "/v1/workers/claim", `{"worker":"w","queues":["q"]}`, "Idempotency-Key: k")
-	if got := claim.header.Get("Carillon-Warning"); claim.status != 200 || !strings.Contains(got, "key_ignored") {
-		t.Errorf("status %d, warning %q", claim.status, got)
-	}
-	if got := a.do("POST", "/v1/jobs", `{}`, "Idempotency-Key: k").header.Get("Carillon-Warning"); got != "" {
-		t.Errorf("a create has the warning %q", got)
 	}
 }

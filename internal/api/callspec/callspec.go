@@ -29,9 +29,11 @@ type Call struct {
 	Name Field
 	// Tenant and Queue are TenantField and QueueField.
 	Tenant, Queue Field
+	// Key is RetryKey.
+	Key Field
 
-	retryKey, retryIfSet, retryUnlessSet Field
-	additions                            additions
+	retryIfSet, retryUnlessSet Field
+	additions                  additions
 }
 
 // Of returns the facts about a method. It fails if they are missing or incomplete, or name a field that the request lacks.
@@ -57,7 +59,7 @@ func Of(method protoreflect.MethodDescriptor) (*Call, error) {
 		MaxRequestBytes: int(proto.GetExtension(method.Parent().Options(), v1.E_MaxRequestKib).(uint32)) << 10,
 		PageSize:        method.Input().Fields().ByName("page_size"),
 		Kind:            kind, Name: field(strings.Trim(name, "{}")), Tenant: field(facts.TenantField), Queue: field(facts.QueueField),
-		retryKey: field(facts.RetryKey), retryIfSet: field(facts.RetryIfSet), retryUnlessSet: field(facts.RetryUnlessSet),
+		Key: field(facts.RetryKey), retryIfSet: field(facts.RetryIfSet), retryUnlessSet: field(facts.RetryUnlessSet),
 		additions: additionsOf(method.Input()),
 	}
 	return c, errors.Join(errs...)
@@ -99,7 +101,7 @@ func ForRequest(req proto.Message) *Call { return byRequest()[req.ProtoReflect()
 // IsSafeToRetry reports whether sending req twice has the same effect as sending it once.
 func (c *Call) IsSafeToRetry(req proto.Message) bool {
 	m := req.ProtoReflect()
-	return c.Retry == v1.CallFacts_RETRY_SAFE || c.retryKey.isSet(m) || c.retryIfSet.isSet(m) ||
+	return c.Retry == v1.CallFacts_RETRY_SAFE || c.Key.isSet(m) || c.retryIfSet.isSet(m) ||
 		c.retryUnlessSet != nil && !c.retryUnlessSet.isSet(m)
 }
 

@@ -29,6 +29,8 @@ type exchange struct {
 	page      pageMemory
 	call      call.Call
 	caller    *guard.Caller
+	// retryKeys are the values of keyHeader.
+	retryKeys []string
 }
 
 type exchangeKey struct{}
@@ -41,7 +43,7 @@ func newExchange(w http.ResponseWriter, r *http.Request) *exchange {
 		id = ident.New()
 	}
 	w.Header().Set("X-Request-Id", id)
-	c := &exchange{Transfer: httpserver.NewTransfer(w, r)}
+	c := &exchange{Transfer: httpserver.NewTransfer(w, r), retryKeys: r.Header[keyHeader]}
 	c.call = call.Call{RequestID: id, TraceID: traceID(r.Header.Get("Traceparent")), Header: w.Header(), ReleaseBody: c.body.release}
 	return c
 }

@@ -104,7 +104,7 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 		return err
 	}
 	m.facts = facts
-	guarded := withPayloadForms(guard.Wrap(rule, WithStaleness(bounded)))
+	guarded := withRetryKey(facts, withPayloadForms(guard.Wrap(rule, WithStaleness(bounded))))
 	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, guarded)))
 	m.connect = m.newConnect(
 		connect.WithSchema(schema),

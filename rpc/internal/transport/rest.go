@@ -24,7 +24,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -190,7 +189,6 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 	var v validate.Violations
 	rt.setPath(m, values, &v)
 	rt.setQuery(m, r.URL, &v)
-	rt.setKey(m, r, &v)
 	if err := v.Err(); err != nil {
 		return http.StatusBadRequest, err
 	}
@@ -241,26 +239,6 @@ func (rt *route) setPath(m protoreflect.Message, values []string, v *validate.Vi
 		}
 		m.Set(field, protoreflect.ValueOfString(values[i]))
 	}
-}
-
-// setKey puts the header Idempotency-Key into the message, or warns that the call has no field for it.
-func (rt *route) setKey(m protoreflect.Message, r *http.Request, v *validate.Violations) {
-	keys := r.Header.Values("Idempotency-Key")
-	if len(keys) == 0 {
-		return
-	}
-	if rt.key == nil {
-		if r.Method == http.MethodPost {
-			call.Warn(r.Context(), "key_ignored", "this call does not use the Idempotency-Key header; "+
-				"a claim is identified by claimId, and a batch by requestId or the keys of its items")
-		}
-		return
-	}
-	if has := m.Get(rt.key).String(); len(keys) > 1 || has != "" && has != keys[0] {
-		v.Add(string(rt.key.Name()), "is given more than once; set it in only one place")
-		return
-	}
-	m.Set(rt.key, protoreflect.ValueOfString(keys[0]))
 }
 
 // setQuery puts the query's values into the message.

@@ -27,8 +27,6 @@ type route struct {
 	hasBody bool
 	body    protoreflect.FieldDescriptor
 	query   map[string]queryParam
-	// key is the field that the Idempotency-Key header sets, or nil.
-	key protoreflect.FieldDescriptor
 	// responseBody is the field of the response to send, or nil for the whole message.
 	responseBody protoreflect.FieldDescriptor
 }
@@ -73,7 +71,6 @@ func newRoute(m *Method) (*route, error) {
 // bindBodies finds the fields that form the request body and the response body.
 func (rt *route) bindBodies(rule *annotations.HttpRule) error {
 	in, out := rt.method.schema.Input().Fields(), rt.method.schema.Output().Fields()
-	rt.key = in.ByName("idempotency_key")
 	rt.hasBody = rule.Body != ""
 	if rt.hasBody && rule.Body != "*" {
 		if rt.body = in.ByName(protoreflect.Name(rule.Body)); !isSingleMessage(rt.body) {

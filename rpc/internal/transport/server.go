@@ -103,7 +103,7 @@ func AllowOrigins(origins []string, h http.Handler) http.Handler {
 		AllowedOrigins: origins,
 		AllowedMethods: append(connectcors.AllowedMethods(), http.MethodPut, http.MethodPatch, http.MethodDelete),
 		AllowedHeaders: append(connectcors.AllowedHeaders(),
-			"Authorization", "X-Request-Id", "Traceparent", "Tracestate", "Idempotency-Key", guard.RedactHeader, failoverepoch.Header),
+			"Authorization", "X-Request-Id", "Traceparent", "Tracestate", keyHeader, guard.RedactHeader, failoverepoch.Header),
 		ExposedHeaders: append(connectcors.ExposedHeaders(),
 			"X-Request-Id", "Retry-After", warning.Header, staleness.Header, isolatedHeader, failoverepoch.Header,
 			leaderhint.Header, leaderhint.HomeHeader),

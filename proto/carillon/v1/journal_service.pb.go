@@ -175,7 +175,8 @@ type JournalEntry struct {
 	State JournalState `protobuf:"varint,3,opt,name=state,proto3,enum=carillon.v1.JournalState" json:"state,omitempty"`
 	// Increases in the order in which the entries were added, with gaps.
 	Position uint32 `protobuf:"varint,4,opt,name=position,proto3" json:"position,omitempty"`
-	// The result of a function or a child, or the payload of a signal. A wait has the payload of received_signal.
+	// The result of a function or a child, or the payload of a signal. A wait has the payload of received_signal, and a function that
+	// has failed has the details of its JournalFailure.
 	Result []byte `protobuf:"bytes,5,opt,name=result,proto3" json:"result,omitempty"`
 	// The result as UTF-8 text. Set instead of result if the request's payload_format asks for it.
 	ResultText *string `protobuf:"bytes,17,opt,name=result_text,json=resultText,proto3,oneof" json:"result_text,omitempty"`
@@ -219,9 +220,11 @@ type JournalEntry struct {
 	// How long the latest call of a function took, if the worker reported that.
 	RunTime *durationpb.Duration `protobuf:"bytes,25,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
 	// For a cancellation: the names in its JournalInterruption, once that is recorded. finish_order is then that of the interruption.
-	Interrupted   []string `protobuf:"bytes,26,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Interrupted []string `protobuf:"bytes,26,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// Whether the item that added the entry had records_failures.
+	RecordsFailures bool `protobuf:"varint,130,opt,name=records_failures,json=recordsFailures,proto3" json:"records_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JournalEntry) Reset() {
@@ -434,6 +437,13 @@ func (x *JournalEntry) GetInterrupted() []string {
 		return x.Interrupted
 	}
 	return nil
+}
+
+func (x *JournalEntry) GetRecordsFailures() bool {
+	if x != nil {
+		return x.RecordsFailures
+	}
+	return false
 }
 
 // StepPolicy says how often a step's function is called, and for how long. The worker sends it with each outcome of the function.
@@ -683,9 +693,12 @@ type RecordJournalItem struct {
 	WithKeyScope bool `protobuf:"varint,20,opt,name=with_key_scope,json=withKeyScope,proto3" json:"with_key_scope,omitempty"`
 	// Declares that the journal had room when the worker called the function of this run or failure. The entry is then accepted even if
 	// the journal has filled up since, up to 100 entries and 8 MiB beyond its limits.
-	HadRoom       bool `protobuf:"varint,9,opt,name=had_room,json=hadRoom,proto3" json:"had_room,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HadRoom bool `protobuf:"varint,9,opt,name=had_room,json=hadRoom,proto3" json:"had_room,omitempty"`
+	// Declares that the worker records every failure that the handler has acted on before it records the handler's next call. Without
+	// this, as with SDKs up to 0.5.0, a replay cannot rule out that the entry compensates for a function that has no entry.
+	RecordsFailures bool `protobuf:"varint,130,opt,name=records_failures,json=recordsFailures,proto3" json:"records_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RecordJournalItem) Reset() {
@@ -814,6 +827,13 @@ func (x *RecordJournalItem) GetHadRoom() bool {
 	return false
 }
 
+func (x *RecordJournalItem) GetRecordsFailures() bool {
+	if x != nil {
+		return x.RecordsFailures
+	}
+	return false
+}
+
 type isRecordJournalItem_Entry interface {
 	isRecordJournalItem_Entry()
 }
@@ -841,7 +861,7 @@ type RecordJournalItem_Child struct {
 }
 
 type RecordJournalItem_Failure struct {
-	// A failed call of a function that has a policy.
+	// A failed call of a function.
 	Failure *JournalFailure `protobuf:"bytes,8,opt,name=failure,proto3,oneof"`
 }
 
@@ -958,12 +978,15 @@ type JournalFailure struct {
 	NonRetryable bool `protobuf:"varint,4,opt,name=non_retryable,json=nonRetryable,proto3" json:"non_retryable,omitempty"`
 	// Whether the call exceeded the policy's timeout.
 	TimedOut bool `protobuf:"varint,5,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
-	// The function's policy. Required.
+	// The function's policy. Required. For a function without a policy, give one with a single attempt.
 	Policy *StepPolicy `protobuf:"bytes,6,opt,name=policy,proto3" json:"policy,omitempty"`
 	// How long the call took.
 	RunTime *durationpb.Duration `protobuf:"bytes,7,opt,name=run_time,json=runTime,proto3" json:"run_time,omitempty"`
 	// The delay before the next call, at most 7 days. Default: the policy's backoff.
-	RetryAfter    *durationpb.Duration `protobuf:"bytes,8,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	RetryAfter *durationpb.Duration `protobuf:"bytes,8,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// What the worker needs to raise the same error in a replay, at most 256 KiB. If the function will not be called again, this is stored
+	// as the entry's result. The SDKs set it for a function without a policy.
+	Details       []byte `protobuf:"bytes,130,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1050,6 +1073,13 @@ func (x *JournalFailure) GetRunTime() *durationpb.Duration {
 func (x *JournalFailure) GetRetryAfter() *durationpb.Duration {
 	if x != nil {
 		return x.RetryAfter
+	}
+	return nil
+}
+
+func (x *JournalFailure) GetDetails() []byte {
+	if x != nil {
+		return x.Details
 	}
 	return nil
 }
@@ -2099,7 +2129,7 @@ var File_carillon_v1_journal_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/v1/journal_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe4\a\n" +
+	"!carillon/v1/journal_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\b\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x18.carillon.v1.JournalKindR\x04kind\x12/\n" +
@@ -2133,7 +2163,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"error_type\x18\x17 \x01(\tR\terrorType\x12\x1b\n" +
 	"\ttimed_out\x18\x18 \x01(\bR\btimedOut\x124\n" +
 	"\brun_time\x18\x19 \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12 \n" +
-	"\vinterrupted\x18\x1a \x03(\tR\vinterruptedB\x0e\n" +
+	"\vinterrupted\x18\x1a \x03(\tR\vinterrupted\x12*\n" +
+	"\x10records_failures\x18\x82\x01 \x01(\bR\x0frecordsFailuresB\x0e\n" +
 	"\f_result_textB\x0e\n" +
 	"\f_result_json\"\xe4\x01\n" +
 	"\n" +
@@ -2154,7 +2185,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\fmust_suspend\x18n \x01(\bR\vmustSuspend\"\x8f\x01\n" +
 	"\x14RecordJournalRequest\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.v1.RecordJournalItemR\x05items\x12A\n" +
-	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\x98\x04\n" +
+	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xce\x04\n" +
 	"\x11RecordJournalItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2168,7 +2199,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\finterruption\x18\n" +
 	" \x01(\v2 .carillon.v1.JournalInterruptionB\x06ڙ*\x02\b\x05H\x00R\finterruption\x12.\n" +
 	"\x0ewith_key_scope\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\fwithKeyScope\x12#\n" +
-	"\bhad_room\x18\t \x01(\bB\bڙ*\x04\b\x05\x10\x01R\ahadRoomB\a\n" +
+	"\bhad_room\x18\t \x01(\bB\bڙ*\x04\b\x05\x10\x01R\ahadRoom\x124\n" +
+	"\x10records_failures\x18\x82\x01 \x01(\bB\bڙ*\x04\b\x06\x10\x01R\x0frecordsFailuresB\a\n" +
 	"\x05entry\"\x8b\x02\n" +
 	"\n" +
 	"JournalRun\x12\x16\n" +
@@ -2180,7 +2212,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x06policy\x18\x04 \x01(\v2\x17.carillon.v1.StepPolicyB\bڙ*\x04\b\x05\x10\x01R\x06policy\x12>\n" +
 	"\brun_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x05\x10\x01R\arunTimeB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xc4\x02\n" +
+	"\f_result_json\"\xe7\x02\n" +
 	"\x0eJournalFailure\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1d\n" +
@@ -2191,7 +2223,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x06policy\x18\x06 \x01(\v2\x17.carillon.v1.StepPolicyR\x06policy\x124\n" +
 	"\brun_time\x18\a \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12:\n" +
 	"\vretry_after\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\"+\n" +
+	"retryAfter\x12!\n" +
+	"\adetails\x18\x82\x01 \x01(\fB\x06ڙ*\x02\b\x06R\adetails\"+\n" +
 	"\x13JournalInterruption\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"w\n" +
 	"\fJournalSleep\x125\n" +

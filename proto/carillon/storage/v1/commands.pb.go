@@ -3023,7 +3023,7 @@ type JournalWrite struct {
 	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// RUN, SLEEP, WAIT or CHILD. It is unset with failure, finish or interrupted, so that a shard below level 5 refuses those.
 	Kind JournalKind `protobuf:"varint,4,opt,name=kind,proto3,enum=carillon.storage.v1.JournalKind" json:"kind,omitempty"`
-	// For RUN.
+	// For RUN. From level 6, also the details of a failure.
 	Value []byte `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
 	// For SLEEP and WAIT: the deadline, either as a time or as a delay from the entry's timestamp. A wait may have neither.
 	UntilMs  int64 `protobuf:"varint,6,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
@@ -3047,9 +3047,11 @@ type JournalWrite struct {
 	Finish     []string `protobuf:"bytes,16,rep,name=finish,proto3" json:"finish,omitempty"`
 	FinishRows uint32   `protobuf:"varint,17,opt,name=finish_rows,json=finishRows,proto3" json:"finish_rows,omitempty"`
 	// Level 5. Instead of adding an entry, store these names in the journal's cancellation; see carillon.v1.JournalInterruption.
-	Interrupted   []string `protobuf:"bytes,18,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Interrupted []string `protobuf:"bytes,18,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// Level 6; ignored below it. As in carillon.v1.RecordJournalItem.
+	RecordsFailures bool `protobuf:"varint,31,opt,name=records_failures,json=recordsFailures,proto3" json:"records_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JournalWrite) Reset() {
@@ -3213,6 +3215,13 @@ func (x *JournalWrite) GetInterrupted() []string {
 		return x.Interrupted
 	}
 	return nil
+}
+
+func (x *JournalWrite) GetRecordsFailures() bool {
+	if x != nil {
+		return x.RecordsFailures
+	}
+	return false
 }
 
 // StepFailure is a failed call of a function. carillon.v1.JournalFailure describes the fields.
@@ -4397,7 +4406,7 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\rlost_children\x18n \x03(\rR\flostChildrenB\x11\n" +
 	"\x0f_received_order\"H\n" +
 	"\rJournalWrites\x127\n" +
-	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\x9b\x05\n" +
+	"\x05items\x18\x01 \x03(\v2!.carillon.storage.v1.JournalWriteR\x05items\"\xc6\x05\n" +
 	"\fJournalWrite\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x18\n" +
 	"\afencing\x18\x02 \x01(\x04R\afencing\x12\x12\n" +
@@ -4419,7 +4428,8 @@ const file_carillon_storage_v1_commands_proto_rawDesc = "" +
 	"\x06finish\x18\x10 \x03(\tR\x06finish\x12\x1f\n" +
 	"\vfinish_rows\x18\x11 \x01(\rR\n" +
 	"finishRows\x12 \n" +
-	"\vinterrupted\x18\x12 \x03(\tR\vinterrupted\"\x9e\x01\n" +
+	"\vinterrupted\x18\x12 \x03(\tR\vinterrupted\x12)\n" +
+	"\x10records_failures\x18\x1f \x01(\bR\x0frecordsFailures\"\x9e\x01\n" +
 	"\vStepFailure\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1d\n" +

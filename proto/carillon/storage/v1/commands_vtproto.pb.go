@@ -962,6 +962,7 @@ func (m *JournalWrite) CloneVT() *JournalWrite {
 	r.HadRoom = m.HadRoom
 	r.Failure = m.Failure.CloneVT()
 	r.FinishRows = m.FinishRows
+	r.RecordsFailures = m.RecordsFailures
 	if rhs := m.Value; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -4125,6 +4126,18 @@ func (m *JournalWrite) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.RecordsFailures {
+		i--
+		if m.RecordsFailures {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xf8
+	}
 	if m.WithKeyScope {
 		i--
 		if m.WithKeyScope {
@@ -6291,6 +6304,9 @@ func (m *JournalWrite) SizeVT() (n int) {
 		}
 	}
 	if m.WithKeyScope {
+		n += 3
+	}
+	if m.RecordsFailures {
 		n += 3
 	}
 	n += len(m.unknownFields)
@@ -14781,6 +14797,26 @@ func (m *JournalWrite) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.WithKeyScope = bool(v != 0)
+		case 31:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecordsFailures", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.RecordsFailures = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -25270,6 +25306,26 @@ func (m *JournalWrite) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.WithKeyScope = bool(v != 0)
+		case 31:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecordsFailures", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.RecordsFailures = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

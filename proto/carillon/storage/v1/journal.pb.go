@@ -488,9 +488,11 @@ type JournalEntry struct {
 	// In microseconds, because many functions take less than a millisecond. 0 if it is unknown.
 	RunTimeUs int64 `protobuf:"varint,22,opt,name=run_time_us,json=runTimeUs,proto3" json:"run_time_us,omitempty"`
 	// Level 5. For CANCELLATION.
-	Interrupted   []string `protobuf:"bytes,23,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Interrupted []string `protobuf:"bytes,23,rep,name=interrupted,proto3" json:"interrupted,omitempty"`
+	// Level 6. As in the JournalWrite that added the entry.
+	RecordsFailures bool `protobuf:"varint,24,opt,name=records_failures,json=recordsFailures,proto3" json:"records_failures,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JournalEntry) Reset() {
@@ -682,6 +684,13 @@ func (x *JournalEntry) GetInterrupted() []string {
 		return x.Interrupted
 	}
 	return nil
+}
+
+func (x *JournalEntry) GetRecordsFailures() bool {
+	if x != nil {
+		return x.RecordsFailures
+	}
+	return false
 }
 
 // StepPolicy is a carillon.v1.StepPolicy with its defaults filled in. Level 5.
@@ -1064,7 +1073,7 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"free_bytes\x18\x03 \x01(\rR\tfreeBytes\x12\x17\n" +
 	"\atime_ms\x18\x04 \x01(\x03R\x06timeMs\x12E\n" +
 	"\fcancellation\x18\x05 \x01(\v2!.carillon.storage.v1.JournalEntryR\fcancellation\x12!\n" +
-	"\fmust_suspend\x18n \x01(\bR\vmustSuspend\"\x8b\x06\n" +
+	"\fmust_suspend\x18n \x01(\bR\vmustSuspend\"\xb6\x06\n" +
 	"\fJournalEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
 	"\x04kind\x18\x02 \x01(\x0e2 .carillon.storage.v1.JournalKindR\x04kind\x127\n" +
@@ -1094,7 +1103,8 @@ const file_carillon_storage_v1_journal_proto_rawDesc = "" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12\x1b\n" +
 	"\ttimed_out\x18\x15 \x01(\bR\btimedOut\x12\x1e\n" +
 	"\vrun_time_us\x18\x16 \x01(\x03R\trunTimeUs\x12 \n" +
-	"\vinterrupted\x18\x17 \x03(\tR\vinterrupted\"\xa2\x01\n" +
+	"\vinterrupted\x18\x17 \x03(\tR\vinterrupted\x12)\n" +
+	"\x10records_failures\x18\x18 \x01(\bR\x0frecordsFailures\"\xa2\x01\n" +
 	"\n" +
 	"StepPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12,\n" +

@@ -123,6 +123,7 @@ func (m *JournalEntry) CloneVT() *JournalEntry {
 	r.ErrorType = m.ErrorType
 	r.TimedOut = m.TimedOut
 	r.RunTimeUs = m.RunTimeUs
+	r.RecordsFailures = m.RecordsFailures
 	if rhs := m.Value; rhs != nil {
 		tmpBytes := make([]byte, len(rhs))
 		copy(tmpBytes, rhs)
@@ -570,6 +571,18 @@ func (m *JournalEntry) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.RecordsFailures {
+		i--
+		if m.RecordsFailures {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xc0
 	}
 	if len(m.Interrupted) > 0 {
 		for iNdEx := len(m.Interrupted) - 1; iNdEx >= 0; iNdEx-- {
@@ -1251,6 +1264,9 @@ func (m *JournalEntry) SizeVT() (n int) {
 			l = len(s)
 			n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.RecordsFailures {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2815,6 +2831,26 @@ func (m *JournalEntry) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Interrupted = append(m.Interrupted, string(dAtA[iNdEx:postIndex]))
 			iNdEx = postIndex
+		case 24:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecordsFailures", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.RecordsFailures = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -5046,6 +5082,26 @@ func (m *JournalEntry) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.Interrupted = append(m.Interrupted, stringValue)
 			iNdEx = postIndex
+		case 24:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecordsFailures", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.RecordsFailures = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -76,7 +76,7 @@ type Config struct {
 	isWide bool
 	// isSingle runs one node, which keeps its disk. It excludes Regions and isWide.
 	isSingle bool
-	Faults Faults
+	Faults   Faults
 	// Log receives a line for each notable event. It may be nil.
 	Log io.Writer
 }

@@ -56,7 +56,7 @@ func configOf(seed uint64) Config {
 		cfg.Steps *= wideSteps
 	}
 	cfg.isSingle = seed > fixedSeeds+spareSeeds && seed%10 == 7 && !cfg.Regions && !cfg.isWide // and single_test.go
-	cfg.journals = seed > fixedSeeds+spareSeeds && seed%3 == 1 // and journals_test.go
+	cfg.journals = seed > fixedSeeds+spareSeeds && seed%3 == 1                                 // and journals_test.go
 	cfg.Saturated = seed%7 < 2 || cfg.Splits && seed%2 == 1
 	if *verbose {
 		cfg.Log = os.Stdout

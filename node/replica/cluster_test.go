@@ -4,6 +4,7 @@ import (
 	"bytes"
 	crand "crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -161,7 +162,9 @@ func (c *cluster) addStore() *member {
 
 // start opens what the disk holds, after checking it.
 func (c *cluster) start(m *member) error {
+	removalErr := FinishRemovals(m.engine)
 	states, err := LoadAll(m.engine)
+	err = errors.Join(removalErr, err)
 	if err != nil {
 		return err
 	}

@@ -236,6 +236,25 @@ func TestAWaitDoesNotFollowANewJobWithTheSameID(t *testing.T) {
 	})
 }
 
+func TestCallsWithAnIncarnationDoNotReachALaterJobWithTheID(t *testing.T) {
+	s := newKeyScene(t, 1)
+	first := s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)}).Incarnation
+	must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a", Incarnation: first}))
+	second := s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)}).Incarnation
+	for _, incarnation := range []uint64{first, second} {
+		poll := &carillonv1.WaitJobRequest{Id: "a", Incarnation: incarnation, Wait: durationpb.New(0)}
+		_, waitErr := s.services.activity.WaitJob(t.Context(), poll)
+		_, signalErr := s.SignalJob(t.Context(), &carillonv1.SignalJobRequest{Id: "a", Incarnation: incarnation, Name: "go"})
+		_, deleteErr := s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a", Incarnation: incarnation})
+		for name, err := range map[string]error{"wait": waitErr, "signal": signalErr, "delete": deleteErr} {
+			isRefused := err != nil && strings.Contains(err.Error(), "another job now has its id")
+			if isRefused != (incarnation == first) || !isRefused && err != nil {
+				t.Errorf("the %s with incarnation %d of %d: %v", name, incarnation, second, err)
+			}
+		}
+	}
+}
+
 func TestWaitJobRefusesMissingAndRecurringJobs(t *testing.T) {
 	inWaitScene(t, func(t *testing.T, s *waitScene) {
 		s.create(&carillonv1.JobSpec{Id: "hourly", Schedule: every(&carillonv1.Every{Interval: durationpb.New(time.Hour)})})

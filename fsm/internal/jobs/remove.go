@@ -54,6 +54,9 @@ func (rm *Remover) Delete(c *storagev1.DeleteJob) result.Result {
 	if j == nil {
 		return result.Result{Refusal: result.Refuse(result.NotFound, "no job %q", c.JobId)}
 	}
+	if c.Incarnation != 0 && c.Incarnation != j.Incarnation && rm.Tx.Meta.Level >= bound.SafeDefaultsLevel {
+		return result.Result{Refusal: result.Refuse(result.NotFound, "job %q was removed, and another job now has its id", c.JobId)}
+	}
 	if j.State == storagev1.JobState_JOB_STATE_DELETED {
 		// The job is already deleted. This also covers a retry without an idempotency
 		// key.

@@ -155,13 +155,15 @@ func FindRecipient(ctx context.Context, s shard.Source, id fsm.Identity) (Execut
 	return OfJob(ctx, s, jobOf(id), false, func(r fsm.Reader) (Execution, error) { return findRecipient(r, id) })
 }
 
-// FindJobRecipient is FindRecipient for the scheduled execution of a one-shot job.
-func FindJobRecipient(ctx context.Context, s shard.Source, job fsm.JobRef) (Execution, error) {
+// FindJobRecipient is FindRecipient for the scheduled execution of a one-shot job. An incarnation of 0 matches any.
+func FindJobRecipient(ctx context.Context, s shard.Source, job fsm.JobRef, incarnation uint64) (Execution, error) {
 	return OfJob(ctx, s, job, false, func(r fsm.Reader) (Execution, error) {
 		found, ok := fsm.FindOneShot(r, job.Tenant, job.JobID)
 		switch {
 		case !ok, found.Deleted && found.Execution == nil:
 			return Execution{}, noJob(job)
+		case incarnation != 0 && found.ID.Incarnation != incarnation:
+			return Execution{}, idReused(job)
 		case found.Recurring:
 			return Execution{}, refuse(fsm.FailedPrecondition, "job %q is recurring; signal one of its executions instead", job.JobID)
 		case found.Execution == nil:

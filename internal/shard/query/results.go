@@ -2,6 +2,7 @@ package query
 
 import (
 	"context"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
@@ -13,21 +14,42 @@ func HasEnded(e *storagev1.Execution) bool {
 	return e.GetState() >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 }
 
+// AwaitedJob says which job a wait is for.
+type AwaitedJob struct {
+	Job fsm.JobRef
+	// Incarnation is 0 for the job that has the id when the wait begins.
+	Incarnation uint64
+	// FollowsReplacements continues the wait with the job that a debounce has put in this one's place.
+	FollowsReplacements bool
+}
+
 // WaitJob returns the execution of a one-shot job once it has ended, or when the wait does. It returns nil if the job is paused.
-// If the job has been deleted and its id reused, it returns the execution of the job that the wait began with.
-func WaitJob(ctx context.Context, log *eventlog.Reader, job fsm.JobRef, wait eventlog.Wait) (e *storagev1.Execution, err error) {
-	var last fsm.Identity
-	err = log.Await(ctx, eventlog.Subject{Job: job}, wait, func(r fsm.Reader) (done bool, err error) {
-		e, err = findOneShot(r, job, &last)
-		fsm.ReadCancellation(r, e)
-		fsm.ReadNextRetry(r, e)
-		return HasEnded(e), err
-	})
-	return e, err
+// If the job is deleted and its id reused during the wait, it returns the execution of the job that the wait began with.
+func WaitJob(ctx context.Context, log *eventlog.Reader, awaited AwaitedJob, wait eventlog.Wait) (e *storagev1.Execution, err error) {
+	deadline := time.Now().Add(wait.Timeout)
+	for {
+		var last fsm.Identity
+		err = log.Await(ctx, eventlog.Subject{Job: awaited.Job}, wait, func(r fsm.Reader) (done bool, err error) {
+			e, err = findOneShot(r, awaited.Job, awaited.Incarnation, &last)
+			fsm.ReadCancellation(r, e)
+			fsm.ReadNextRetry(r, e)
+			return HasEnded(e), err
+		})
+		if err != nil || !awaited.FollowsReplacements || !HasEnded(e) || e.ReplacedBy == "" {
+			return e, err
+		}
+		// The id of a debounced job contains its incarnation, so it needs no check.
+		awaited.Job.JobID, awaited.Incarnation = e.ReplacedBy, 0
+		wait.Timeout = max(0, time.Until(deadline))
+	}
+}
+
+func idReused(job fsm.JobRef) error {
+	return refuse(fsm.NotFound, "job %q in tenant %q was removed, and another job now has its id", job.JobID, job.Tenant)
 }
 
 // findOneShot is one read of WaitJob. last is the identity of the execution at the previous read, or zero before the first.
-func findOneShot(r fsm.Reader, job fsm.JobRef, last *fsm.Identity) (*storagev1.Execution, error) {
+func findOneShot(r fsm.Reader, job fsm.JobRef, incarnation uint64, last *fsm.Identity) (*storagev1.Execution, error) {
 	found, ok := fsm.FindOneShot(r, job.Tenant, job.JobID)
 	switch {
 	case last.Incarnation != 0 && found.ID.Incarnation != last.Incarnation:
@@ -37,6 +59,8 @@ func findOneShot(r fsm.Reader, job fsm.JobRef, last *fsm.Identity) (*storagev1.E
 		return nil, refuse(fsm.NotFound, "job %q in tenant %q was deleted during the wait", job.JobID, job.Tenant)
 	case !ok, found.Deleted && found.Execution == nil:
 		return nil, noJob(job)
+	case incarnation != 0 && found.ID.Incarnation != incarnation:
+		return nil, idReused(job)
 	case found.Recurring:
 		return nil, refuse(fsm.FailedPrecondition, "job %q is recurring, so it has no single result; wait for one of its executions instead", job.JobID)
 	case found.Execution == nil:

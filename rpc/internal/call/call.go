@@ -18,6 +18,8 @@ type Call struct {
 	Name string
 	// Facts are those that the call declares. They are nil if a handler is called directly.
 	Facts *carillonv1.CallFacts
+	// IsREST is set if the call came by its REST route.
+	IsREST bool
 	// HasTakenQuota is set once the handler has asked for quota for new work.
 	HasTakenQuota bool
 	// RequestID is the caller's X-Request-Id or a generated one. It appears in the log, the response and the call's events.

@@ -2,10 +2,8 @@ package transport
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -29,16 +27,13 @@ func thenWait(create, wait call.Handler) call.Handler {
 		created := res.(*carillonv1.CreateJobResponse)
 		poll := &carillonv1.WaitJobRequest{
 			Id: created.Id, Tenant: created.Tenant, Wait: beforeDeadline(ctx, request.Wait), PayloadFormat: request.PayloadFormat,
+			Incarnation: created.Incarnation, FollowReplacements: new(true),
 		}
 		request.Reset() // the wait returns the request's share of the memory budget
 		c := call.From(ctx)
 		c.Name, c.Warnings = "WaitJob", nil // the warnings of the create have been sent
 		res, err = wait(ctx, poll)
 		awaited, _ := res.(*carillonv1.WaitJobResponse)
-		if e := awaited.GetExecution(); e != nil && e.Incarnation != created.Incarnation {
-			reused := fmt.Errorf("job %q was removed, and another job now has its id", created.Id)
-			awaited, err = nil, connect.NewError(connect.CodeNotFound, reused)
-		}
 		created.Finished, created.Execution = new(awaited.GetFinished()), awaited.GetExecution()
 		if err != nil {
 			created.WaitError = apierror.Item(err)

@@ -107,8 +107,13 @@ func (s *Service) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
+	// The Go SDK of 0.5.0 takes the execution of another job for an error, so only REST can follow replacements by default.
+	awaited := query.AwaitedJob{Job: ref.Key(), Incarnation: req.Incarnation, FollowsReplacements: call.From(ctx).IsREST}
+	if req.FollowReplacements != nil {
+		awaited.FollowsReplacements = *req.FollowReplacements
+	}
 	call.ReleaseMemory(ctx, req)
-	found, err := query.WaitJob(ctx, s.Events, ref.Key(), eventlog.Wait{Timeout: wait, Stop: s.Stopping})
+	found, err := query.WaitJob(ctx, s.Events, awaited, eventlog.Wait{Timeout: wait, Stop: s.Stopping})
 	if err != nil {
 		return nil, err
 	}

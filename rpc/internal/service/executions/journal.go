@@ -54,7 +54,9 @@ func (s *Service) SignalExecution(ctx context.Context, req *carillonv1.SignalExe
 func (s *Service) SignalJob(ctx context.Context, req *carillonv1.SignalJobRequest) (*carillonv1.SignalJobResponse, error) {
 	var v validate.Violations
 	job, payload := v.Job(req.Id, req.Tenant).Key(), v.Data("payload", req.Payload, req.PayloadText, req.PayloadJson)
-	res, err := s.signal(ctx, &v, req.Name, payload, func() (query.Execution, error) { return query.FindJobRecipient(ctx, s.Shards, job) })
+	// The command names the execution, whose id contains the incarnation, so it cannot reach a job that is created after this read.
+	find := func() (query.Execution, error) { return query.FindJobRecipient(ctx, s.Shards, job, req.Incarnation) }
+	res, err := s.signal(ctx, &v, req.Name, payload, find)
 	if err != nil {
 		return nil, err
 	}

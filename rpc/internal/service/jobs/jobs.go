@@ -239,9 +239,15 @@ func (s *Service) DeleteJob(ctx context.Context, req *carillonv1.DeleteJobReques
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
+	if req.Incarnation != 0 {
+		if err := s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "incarnation"); err != nil {
+			return nil, err
+		}
+	}
 	shard := s.Shards.ShardOf(ref.Tenant, ref.ID)
 	remove := &storagev1.DeleteJob{
 		Tenant: ref.Tenant, JobId: ref.ID, IdempotencyKey: req.IdempotencyKey, ExpectedVersion: req.ExpectedVersion,
+		Incarnation: req.Incarnation,
 	}
 	remove.Hash = ident.HashOf("delete", &storagev1.DeleteJob{Tenant: ref.Tenant, JobId: ref.ID})
 	var result fsm.Result

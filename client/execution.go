@@ -31,8 +31,8 @@ var (
 	// attempt is not counted.
 	ErrShutdown = errors.New("worker is shutting down")
 	// ErrAttemptTimeout means that the attempt has reached the attempt timeout of its
-	// job or queue. The attempt is recorded as timed out, whatever error the handler
-	// returns, and the retry policy applies.
+	// job or queue. Whatever error the handler now returns, the attempt is recorded as
+	// timed out, and the retry policy applies. A handler that returns nil has succeeded.
 	ErrAttemptTimeout = errors.New("attempt timed out")
 )
 
@@ -99,8 +99,8 @@ type Execution struct {
 	// ctx is the handler's context, and cancel cancels it.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	// beatBy brings the next heartbeat forward. It is nil without an attempt timeout.
-	beatBy func(time.Time)
+	// wasGivenUp is set when the timeout of a stuck handler has been reported. The goroutine that finishes the execution owns it.
+	wasGivenUp bool
 	// hasProgress schedules an early heartbeat. It is nil in an Execution that a test
 	// built by hand.
 	hasProgress func()
@@ -121,8 +121,9 @@ type Execution struct {
 	// journal is nil until the first durable call, and hasReturned is set when the handler has.
 	journal     *journal.Attempt
 	hasReturned bool
-	deadline    time.Time
-	progress    []byte
+	// deadline is the earliest time at which the lease can expire. From confirmAfter on, no work begins without a heartbeat.
+	deadline, confirmAfter time.Time
+	progress               []byte
 	// changes counts calls of SetProgress, and reported is how many of them the server
 	// has acknowledged.
 	changes, reported uint64
@@ -131,11 +132,10 @@ type Execution struct {
 	progressInFlight chan struct{}
 	// progressSentAt is when a heartbeat with progress was last sent.
 	progressSentAt time.Time
-	// enforcesTimeout is set by EnforceTimeout.
-	enforcesTimeout bool
 }
 
-func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
+// newExecution converts a lease that has arrived now, and was granted no earlier than granted.
+func newExecution(l *carillonv1.Lease, granted, now time.Time) *Execution {
 	lease := l.GetLeaseLength().AsDuration()
 	e := &Execution{
 		ID: l.GetExecutionId(), JobID: l.GetJobId(), Tenant: l.GetTenant(), Queue: l.GetQueue(),
@@ -145,14 +145,16 @@ func newExecution(l *carillonv1.Lease, now time.Time) *Execution {
 		Headers: l.GetHeaders(), Priority: l.GetPriority(), Kind: l.GetKind(), JobVersion: l.GetJobVersion(),
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
 		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
-		token: l.GetLeaseToken(), lease: lease, deadline: now.Add(lease), hasJournal: l.GetHasJournal(),
+		token: l.GetLeaseToken(), lease: lease, deadline: granted.Add(lease), hasJournal: l.GetHasJournal(),
 		keyScope:  cmp.Or(l.GetKeyScope(), l.GetExecutionId()),
 		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedAt: now,
 		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(), atMostOnce: l.GetAtMostOnce(),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {
 		e.attemptDeadline = now.Add(e.AttemptTimeout)
+		lease = min(lease, e.AttemptTimeout) // until the first heartbeat, the server ends the lease at the timeout
 	}
+	e.confirmAfter = granted.Add(lease / 2)
 	if e.Kind == carillonv1.ExecutionKind_EXECUTION_KIND_STEP {
 		e.Step = e.Headers[jobheader.Step]
 		e.FailedStep, e.StepError, e.RunStopped = e.Headers[jobheader.FailedStep], e.Headers[jobheader.Error], e.Headers[jobheader.RunStopped]
@@ -223,7 +225,7 @@ type heartbeat struct {
 func (e *Execution) beat(capacity int) heartbeat {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token, WorkerEnforcesTimeout: e.enforcesTimeout}}
+	b := heartbeat{item: &carillonv1.HeartbeatItem{ExecutionId: e.id, LeaseToken: e.token, WorkerEnforcesTimeout: !e.attemptDeadline.IsZero()}}
 	switch {
 	case e.changes == e.reported:
 	case e.progressInFlight != nil:
@@ -253,7 +255,16 @@ func (e *Execution) lastProgressSent() time.Time {
 func (e *Execution) applyHeartbeat(sent time.Time, b heartbeat) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.deadline, e.reported = sent.Add(e.lease), max(e.reported, b.changes)
+	e.reported = max(e.reported, b.changes)
+	e.deadline, e.confirmAfter = sent.Add(e.lease), sent.Add(e.lease/2)
+}
+
+// needsConfirmation reports whether half of the lease may have passed. The monotonic clock stops while the machine is suspended, so
+// the wall clock is consulted too.
+func (e *Execution) needsConfirmation(now time.Time) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return !now.Before(e.confirmAfter) || !now.Round(0).Before(e.confirmAfter)
 }
 
 // finishHeartbeat records that a heartbeat has ended, accepted or not, and reports
@@ -310,7 +321,8 @@ func retryDelay(err error) *durationpb.Duration {
 
 // Release wraps a handler's error to return the execution to its queue as if it had
 // never been claimed. It is immediately available to any worker, and the attempt is
-// not counted. The execution of a [Job.AtMostOnce] becomes a dead letter instead.
+// not counted. The execution of a job with only one attempt, or with [Job.AtMostOnce],
+// becomes a dead letter instead.
 //
 // A worker that releases executions because it cannot work at the moment should also
 // set [WorkerConfig.Gate]; otherwise it claims them again right away.

@@ -34,7 +34,11 @@ import (
 // out, or the worker's shutdown grace period ends; [context.Cause] returns
 // [ErrLeaseLost], [ErrCancelled], [ErrAttemptTimeout] or [ErrShutdown]. The handler must
 // then return promptly: the worker waits for it, and keeps renewing a lease that it still
-// has. See [WorkerConfig.MaxStuck] for handlers that do not.
+// has, so that no retry runs beside it. See [WorkerConfig.StuckAfter] for handlers that do not.
+//
+// If the signal that stops the worker also ends a subprocess, as Ctrl-C does, and the
+// handler's error wraps its [os/exec.ExitError], the attempt counts as interrupted by the
+// shutdown instead of failed.
 type Handler func(ctx context.Context, e *Execution) (result []byte, err error)
 
 // WorkerConfig configures a [Worker]. Only Queues is required.
@@ -103,8 +107,8 @@ type WorkerConfig struct {
 	// log, the first 16 KiB and the last 48 KiB are kept.
 	CaptureLogs bool
 	// StuckAfter is how long a handler may continue after its context has ended before it
-	// is logged and counted as stuck. Default: 10 seconds after an attempt timeout, and
-	// otherwise, or with [Execution.EnforceTimeout], 5 minutes.
+	// is logged and counted as stuck. If the attempt has timed out, its retry waits no longer
+	// than this. Default: 10 seconds after an attempt timeout, and otherwise 5 minutes.
 	StuckAfter time.Duration
 	// MaxStuck is the number of stuck handlers at which Run shuts down and returns
 	// [ErrWorkerStuck]. Default and maximum: Concurrency. A negative value means never.
@@ -276,7 +280,7 @@ func defaultName() string {
 // Run then shuts down gracefully. It stops claiming, gives running handlers
 // [WorkerConfig.Grace] to finish, cancels their contexts with [ErrShutdown] and waits
 // for them to return. Unfinished executions are released without counting an attempt, except
-// that those of a [Job.AtMostOnce] become dead letters.
+// that those of a job with only one attempt, or with [Job.AtMostOnce], become dead letters.
 //
 // Run returns nil if ctx was cancelled, even if work was left unfinished. Otherwise it
 // returns the server's error, [ErrWorkerStuck], or the error of [Worker.Validate]. Run
@@ -321,6 +325,7 @@ func (r *run) claims(ctx context.Context) error {
 	defer r.exchanger.follow(false)
 	defer r.claimLoop.idle()
 	id, n := newKey(), 0 // n is 0 until the claim is sent
+	var sent time.Time   // of the claim's first try
 	for failures, isFirst := 0, true; ; {
 		r.claimLoop.idle()
 		free := r.slots.wait(ctx, r.exchanger.linger())
@@ -332,7 +337,7 @@ func (r *run) claims(ctx context.Context) error {
 			if free = r.gate(ctx, free); free < 1 {
 				continue
 			}
-			n = min(free, r.worker.config.ClaimBatch)
+			n, sent = min(free, r.worker.config.ClaimBatch), time.Now()
 		}
 		r.claimLoop.expectWithin(r.worker.config.Wait + 4*tryTimeout + claimLoopMargin)
 		req := r.worker.claimRequest(id, failures == 0, n)
@@ -343,7 +348,7 @@ func (r *run) claims(ctx context.Context) error {
 			r.logClaimRecovery()
 			id, n, failures = newKey(), 0, 0
 			r.exchanger.follow(res.GetSuggestExchange())
-			r.start(ctx, res.GetLeases(), !req.FirstTry)
+			r.start(ctx, res.GetLeases(), sent.Add(res.GetWaited().AsDuration()))
 			if res.GetHeartbeatNow() {
 				r.activeLeases.expediteAll(time.Now())
 			}

@@ -140,7 +140,7 @@ func (r *reporter) prepareRetry(c *completion, err error) bool {
 		log.Warn("completion not delivered: the attempt will count as lost when its lease expires, and will be retried if attempts remain",
 			"succeeded", c.item.GetSucceeded() != nil, "error", err)
 		return false
-	case errors.Is(err, ErrStaleLease) && reportsTimeout(c.item):
+	case reportsTimeout(c.item) && (errors.Is(err, ErrStaleLease) || errors.Is(err, ErrAlreadyExists)):
 		return false
 	case errors.Is(err, ErrStaleLease), errors.Is(err, ErrAlreadyExists), errors.Is(err, ErrNotFound):
 		log.Warn("completion rejected", "error", err)

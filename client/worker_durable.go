@@ -61,20 +61,7 @@ func (s handlerScope) OnHandlerGoroutine() bool {
 	}
 }
 
-// ConfirmLease does not give up a lease that looks expired, because the server extends leases after an outage. It waits for a heartbeat.
-func (s handlerScope) ConfirmLease() error {
-	e := s.execution
-	for tries := 1; s.Interrupted() == nil; tries++ {
-		// The monotonic clock stops while the machine is suspended, so the wall clock is consulted too.
-		now, deadline := time.Now(), e.Deadline()
-		if now.Before(deadline) && now.Round(0).Before(deadline) {
-			return nil
-		}
-		s.run.activeLeases.expedite([]*Execution{e}, now)
-		sleep(e.ctx, backoff(tries, 0))
-	}
-	return s.Interrupted()
-}
+func (s handlerScope) ConfirmLease() error { return s.run.confirmLease(s.execution, nil) }
 
 func (s handlerScope) Linger() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(s.run.claiming, s.run.worker.config.Linger)
@@ -86,7 +73,7 @@ func (s handlerScope) Linger() (context.Context, context.CancelFunc) {
 }
 
 func (s handlerScope) FailureOf(err error) *carillonv1.JournalFailure {
-	if !isFailure(err) {
+	if !isFailure(err) || s.execution.interruptIfSignalled(err) {
 		return nil
 	}
 	return &carillonv1.JournalFailure{

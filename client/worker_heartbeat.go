@@ -43,8 +43,13 @@ func retryInterval(e *Execution) time.Duration { return max(interval(e)/10, time
 // request with others.
 func early(e *Execution) time.Duration { return interval(e) / 8 }
 
-func (h *activeLeases) add(e *Execution, now time.Time) {
-	at := now.Add(interval(e))
+// add schedules the first heartbeat of a lease. That must reach the server before the attempt timeout, so that the lease can outlast
+// it. Short attempts need none.
+func (h *activeLeases) add(e *Execution, granted time.Time) {
+	at := granted.Add(interval(e))
+	if !e.attemptDeadline.IsZero() {
+		at = granted.Add(min(interval(e), e.AttemptTimeout/4))
+	}
 	h.mu.Lock()
 	h.next[e] = at
 	sooner := at.Before(h.nextCheck)
@@ -261,6 +266,25 @@ func (r *run) applyHeartbeat(e *Execution, result *carillonv1.HeartbeatResult, s
 		_ = r.loseLease(e)
 	case carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_UNSPECIFIED:
 	}
+}
+
+// confirmLease returns nil when e's lease is certain to last for some more time, or an error when e is interrupted or stop is closed.
+// It does not give up a lease that looks expired, because the server extends leases after an outage. It waits for a heartbeat.
+func (r *run) confirmLease(e *Execution, stop <-chan struct{}) error {
+	for tries := 1; e.ctx.Err() == nil; tries++ {
+		now := time.Now()
+		if !e.needsConfirmation(now) {
+			return nil
+		}
+		r.activeLeases.expedite([]*Execution{e}, now)
+		select {
+		case <-time.After(backoff(tries, 0)):
+		case <-e.ctx.Done():
+		case <-stop:
+			return ErrShutdown
+		}
+	}
+	return context.Cause(e.ctx)
 }
 
 // loseLease stops an attempt whose lease the server has ended, and returns the cause.

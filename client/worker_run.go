@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os/exec"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/throttle"
 	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 	"github.com/carillon-scheduler/carillon/internal/base/panics"
+	"github.com/carillon-scheduler/carillon/internal/base/stopsignal"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -70,7 +72,7 @@ func newRun(ctx context.Context, w *Worker, stop context.CancelCauseFunc) *run {
 	r.runQueue = newRunQueue(w.config.Concurrency)
 	r.handler = wrapped(w.handler, w.config.Middleware)
 	r.work, r.endWork = context.WithCancel(context.WithoutCancel(ctx))
-	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(r.work, stoppingKey{}, ctx.Done()))
+	r.handling, r.endHandling = context.WithCancelCause(context.WithValue(stopsignal.Watch(r.work, ctx), stoppingKey{}, ctx.Done()))
 	r.atHome = failover.NewHome()
 	r.reporter = newReporter(r.atHome(r.work), w, r.log)
 	r.exchanger = exchanger{client: w.client, reporter: r.reporter}
@@ -91,23 +93,22 @@ func Stopping(ctx context.Context) <-chan struct{} {
 	return stopping
 }
 
-// start runs or queues the executions returned by a claim. The leases of a repeated
-// claim may date from its first try, so they are renewed immediately.
-func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bool) {
+// start runs or queues the executions returned by a claim, whose leases were granted no earlier than granted.
+func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, granted time.Time) {
 	if ctx.Err() != nil {
 		r.release(leases)
 		return
 	}
 	now := time.Now()
+	if granted.After(now) { // the server's clock runs faster
+		granted = now
+	}
 	r.slots.take(leases)
 	r.reporter.first.Expect(len(leases)) // short handlers finish together
-	executions := make([]*Execution, len(leases))
-	for i, lease := range leases {
-		executions[i] = newExecution(lease, now)
-		executions[i].client = r.worker.client
-		d := r.deliver(executions[i])
+	for _, lease := range leases {
+		d := r.deliver(newExecution(lease, granted, now))
 		r.metrics().claimedOne(d.execution)
-		r.activeLeases.add(d.execution, now)
+		r.activeLeases.add(d.execution, granted)
 		r.handlers.Add(1)
 		r.executions.Add(1)
 		r.metrics().waits(d.execution, 1)
@@ -118,15 +119,12 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, repeated bo
 			r.exchanger.follow(false) // until the release arrives, a crash would make it a dead letter
 		}
 	}
-	if repeated {
-		r.activeLeases.expedite(executions, now)
-	}
 }
 
 // deliver creates the context for e's handler.
 func (r *run) deliver(e *Execution) *delivery {
 	ctx, cancel := context.WithCancelCause(r.handling)
-	e.cancel = cancel
+	e.cancel, e.client = cancel, r.worker.client
 	e.hasProgress = func() { r.activeLeases.scheduleProgress(e, time.Now()) }
 	if r.worker.config.CaptureLogs {
 		e.log = capture.NewLog(func() { r.logs.enqueue(e) })
@@ -192,7 +190,7 @@ func (r *run) execute(ctx context.Context, e *Execution) {
 	}
 	// After an interruption, another goroutine finishes the execution, because the handler may never return.
 	stopWatching := context.AfterFunc(ctx, func() {
-		if r.stuck.watch(ctx, e, returned) {
+		if r.stuck.watch(ctx, e, returned, func() { r.giveUp(ctx, e) }) {
 			finish(outcomeOf(ctx, e, nil, errAbandoned))
 		} else {
 			finish(end)
@@ -203,7 +201,23 @@ func (r *run) execute(ctx context.Context, e *Execution) {
 			finish(end)
 		}
 	}()
+	if err := r.confirmLease(e, r.claiming.Done()); err != nil {
+		end = &outcome{name: "released", text: "not started: " + err.Error(), item: releaseOf(e.id, e.token)}
+		return
+	}
 	end = r.handle(ctx, e)
+}
+
+// interruptIfSignalled reports whether err is the failure of a subprocess that the worker's own stop signal has ended. The attempt is
+// then interrupted as at the end of the grace period.
+func (e *Execution) interruptIfSignalled(err error) bool {
+	exit, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || e.ctx.Err() != nil || !stopsignal.Ended(e.ctx, exit.ProcessState) {
+		return false
+	}
+	Logger(e.ctx).Info("the signal that stops the worker has also ended a subprocess, so the attempt is interrupted", "error", err)
+	e.cancel(ErrShutdown)
+	return true
 }
 
 // handle calls the handler and converts its return values to an outcome. A panic fails
@@ -222,6 +236,7 @@ func (r *run) handle(ctx context.Context, e *Execution) (end *outcome) {
 		Logger(ctx).Warn("the result was truncated", "bytes", len(result), "limit", MaxResult)
 		result = truncateResult(result, e.ContentType)
 	}
+	e.interruptIfSignalled(err)
 	return outcomeOf(ctx, e, result, err)
 }
 
@@ -244,9 +259,12 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	if lost {
 		r.metrics().leaseLost(e)
 	}
-	if lost && !end.succeeded() {
-		Logger(ctx).Warn("execution abandoned", "error", end.text)
-		r.metrics().endedOne(e, took, "abandoned")
+	if (lost || e.wasGivenUp) && !end.succeeded() {
+		if lost {
+			Logger(ctx).Warn("execution abandoned", "error", end.text)
+			end.name = "abandoned"
+		}
+		r.metrics().endedOne(e, took, end.name)
 		r.slots.handled()
 		if len(end.item.Logs) == 0 {
 			r.dropped(e)
@@ -262,8 +280,7 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 			end.name = "released"
 		}
 	}
-	if e.atMostOnce && end.asksForRestart() {
-		Logger(ctx).Warn("the execution becomes a dead letter, because it starts at most once", "outcome", end.name, "error", end.text)
+	if e.atMostOnce && end.releasesStartedWork() {
 		end.name = "failed_final"
 	}
 	r.metrics().endedOne(e, took, end.name)
@@ -277,16 +294,27 @@ func (r *run) ended(ctx context.Context, e *Execution, began time.Time, end *out
 	} else {
 		defer r.slots.handled() // afterwards, so that the claim for this slot finds the outcome
 	}
-	c := &completion{item: end.item, contentType: e.ContentType, done: func() { r.dropped(e) }}
-	if end.err != nil && r.worker.config.OnDeadLetter != nil {
-		c.onDead = func() { r.executions.Go(func() { r.notifyOfDeadLetter(ctx, e, end.err) }) }
+	r.report(ctx, e, end, func() { r.dropped(e) })
+}
+
+// report queues an attempt's outcome. done is called when that has been accepted or given up.
+func (r *run) report(ctx context.Context, e *Execution, end *outcome, done func()) {
+	c := &completion{item: end.item, contentType: e.ContentType, done: done}
+	if end.err != nil {
+		c.onDead = func() { r.executions.Go(func() { r.notifyOfDeadLetter(ctx, e, end) }) }
 	}
 	r.reporter.report(c)
 }
 
-func (r *run) notifyOfDeadLetter(ctx context.Context, e *Execution, err error) {
+func (r *run) notifyOfDeadLetter(ctx context.Context, e *Execution, end *outcome) {
+	if end.item.GetFailed() == nil {
+		Logger(ctx).Warn("the execution has become a dead letter, because it may not start again", "error", end.text)
+	}
+	if r.worker.config.OnDeadLetter == nil {
+		return
+	}
 	_ = panics.Catch(r.log, func() error { // it logs the panic
-		r.worker.config.OnDeadLetter(context.WithoutCancel(ctx), e, err)
+		r.worker.config.OnDeadLetter(context.WithoutCancel(ctx), e, end.err)
 		return nil
 	})
 }
@@ -303,9 +331,8 @@ type outcome struct {
 	err error
 }
 
-// asksForRestart reports whether a handler that has started is to start again without having failed.
-func (o *outcome) asksForRestart() bool {
-	return o.item.GetSnoozed() != nil || o.item.GetReleased() != nil && !o.item.GetReleased().GetUnstarted()
+func (o *outcome) releasesStartedWork() bool {
+	return o.item.GetReleased() != nil && !o.item.GetReleased().GetUnstarted()
 }
 
 func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
@@ -336,7 +363,8 @@ func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *out
 		failed := &carillonv1.Failed{Error: end.text, NonRetryable: true, FailedStep: e.failedStep(err)}
 		end.name, end.item.Outcome = "failed_final", failure(failed)
 	case errors.Is(context.Cause(ctx), ErrShutdown), errors.As(err, &back):
-		end.name, end.item.Outcome = "released", &carillonv1.CompleteItem_Released{Released: &carillonv1.Released{}}
+		release := &carillonv1.Released{Unstarted: errorinfo.IsUnstarted(err)}
+		end.name, end.item.Outcome = "released", &carillonv1.CompleteItem_Released{Released: release}
 	default:
 		end.name, end.item.Outcome = "failed", failure(&carillonv1.Failed{Error: end.text, RetryAfter: retryDelay(err)})
 	}

@@ -33,8 +33,9 @@ type stuckHandlers struct {
 	count   atomic.Int64
 }
 
-// watch follows a handler whose context has ended, until it returns or is abandoned.
-func (s *stuckHandlers) watch(ctx context.Context, e *Execution, returned <-chan struct{}) (isAbandoned bool) {
+// watch follows a handler whose context has ended, until it returns or is abandoned. It
+// calls giveUp when the handler is both stuck and past its attempt timeout.
+func (s *stuckHandlers) watch(ctx context.Context, e *Execution, returned <-chan struct{}, giveUp func()) (isAbandoned bool) {
 	after := s.delayFor(ctx, e)
 	select {
 	case <-returned:
@@ -48,23 +49,33 @@ func (s *stuckHandlers) watch(ctx context.Context, e *Execution, returned <-chan
 	if s.limit > 0 && count >= s.limit {
 		s.stopWorker(fmt.Errorf("%w: %d are stuck, so the program must be restarted", ErrWorkerStuck, count))
 	}
-	select {
-	case <-returned:
-		return false
-	case <-s.abandon:
-		return true
+	var timeout <-chan time.Time
+	if !e.attemptDeadline.IsZero() && !errors.Is(context.Cause(ctx), ErrLeaseLost) {
+		timeout = time.After(time.Until(e.attemptDeadline))
+	}
+	for {
+		select {
+		case <-timeout:
+			giveUp()
+		case <-returned:
+			return false
+		case <-s.abandon:
+			return true
+		}
 	}
 }
 
+// delayFor returns the time until a handler whose context has just ended is stuck. Its timeout may come sooner than the limit for
+// another interruption.
 func (s *stuckHandlers) delayFor(ctx context.Context, e *Execution) time.Duration {
-	e.mu.Lock()
-	defer e.mu.Unlock()
 	switch {
 	case s.after > 0:
 		return s.after
-	case timedOut(ctx, e) && !e.enforcesTimeout:
+	case timedOut(ctx, e):
 		return stuckAfterTimeout
-	default:
+	case e.attemptDeadline.IsZero():
 		return stuckAfterInterruption
+	default:
+		return min(stuckAfterInterruption, time.Until(e.attemptDeadline)+stuckAfterTimeout)
 	}
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -20,7 +21,6 @@ func (r *run) limitAttempt(d *delivery) {
 	e := d.execution
 	ctx, cancel := context.WithDeadlineCause(d.ctx, e.attemptDeadline, ErrAttemptTimeout)
 	d.ctx, e.stopTimers = ctx, cancel
-	e.beatBy = func(at time.Time) { r.activeLeases.expedite([]*Execution{e}, at) }
 	if r.worker.config.Prefetch == 0 {
 		return
 	}
@@ -36,22 +36,19 @@ func (r *run) limitAttempt(d *delivery) {
 	}
 }
 
-// EnforceTimeout declares that the handler is certain to return after its attempt timeout,
-// for example because it kills a process. The attempt then lasts until the handler has
-// returned, so its error is stored and no retry runs beside it. Otherwise the server ends
-// the attempt at the timeout, which also protects against a handler that hangs.
-//
-// Call it when the handler starts. It has no effect without an attempt timeout, or on a
-// cluster below state machine level 3.
-func (e *Execution) EnforceTimeout() {
-	if e.beatBy == nil {
-		return
+// giveUp reports the timeout of a stuck handler, so that its job can be retried. The handler keeps its slot.
+func (r *run) giveUp(ctx context.Context, e *Execution) {
+	e.wasGivenUp = true
+	failed := timeoutFailure(errAbandoned.Error())
+	end := &outcome{
+		name: "timed_out", text: failed.Error, err: fmt.Errorf("%w: %w", ErrAttemptTimeout, errAbandoned),
+		item: &carillonv1.CompleteItem{ExecutionId: e.id, LeaseToken: e.token, Outcome: failure(failed)},
 	}
-	e.mu.Lock()
-	e.enforcesTimeout = true
-	e.mu.Unlock()
-	// The server must know before the timeout, but short attempts need no heartbeat.
-	e.beatBy(time.Now().Add(time.Until(e.attemptDeadline) / 4))
+	r.executions.Add(1)
+	r.report(ctx, e, end, func() {
+		r.activeLeases.remove(e)
+		r.executions.Done()
+	})
 }
 
 // timedOut reports whether the attempt timeout is what stopped e's handler. A handler
@@ -90,7 +87,7 @@ func timeoutFailure(text string) *carillonv1.Failed {
 }
 
 // reportsTimeout reports whether item is the report of an attempt that timed out. The
-// server has usually ended such an attempt already, and then rejects the report.
+// server rejects it if the attempt has already ended, which needs no warning.
 func reportsTimeout(item *carillonv1.CompleteItem) bool {
 	return strings.HasPrefix(item.GetFailed().GetError(), ErrAttemptTimeout.Error())
 }

@@ -76,6 +76,31 @@ func TestHandlerLearnsOfATimeoutThatTheServerNoticedFirst(t *testing.T) {
 	}
 }
 
+func TestTheTimeoutOfAStuckHandlerIsReportedOnce(t *testing.T) {
+	s := clienttest.Start(t)
+	id := create(t, s.Client(), client.Job{AttemptTimeout: time.Second, Retry: &client.RetryPolicy{MaxAttempts: 1}})
+	s.Advance(time.Millisecond)
+	unblock, deadLetters := make(chan struct{}), make(chan error, 2)
+	config := client.WorkerConfig{
+		StuckAfter: time.Millisecond, MaxStuck: -1, OnDeadLetter: func(_ context.Context, _ *client.Execution, err error) { deadLetters <- err },
+	}
+	stop := work(t, s.Client(), config, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+		<-unblock
+		return nil, ctx.Err()
+	})
+	if err := <-deadLetters; !errors.Is(err, client.ErrAttemptTimeout) {
+		t.Errorf("the dead letter's error is %v", err)
+	}
+	close(unblock)
+	stop()
+	if e := readExecution(t, s.Client(), id); e.GetError() != "attempt timed out after 1s: the handler cannot be stopped" {
+		t.Errorf("execution %v", e)
+	}
+	if len(deadLetters) > 0 {
+		t.Error("the dead letter was reported again when the handler returned")
+	}
+}
+
 func TestPrefetchedExecutionIsReleasedBeforeItTimesOut(t *testing.T) {
 	s := clienttest.Start(t)
 	create(t, s.Client(), client.Job{ID: "slow"})

@@ -28,6 +28,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
+	"github.com/carillon-scheduler/carillon/internal/base/stopsignal"
 )
 
 // ExitTempFail is the exit code with which a program snoozes its execution: nothing
@@ -46,7 +47,8 @@ type Config struct {
 	// Timeout is how long the program may run before it is sent SIGTERM. Default: no
 	// limit.
 	Timeout time.Duration
-	// KillAfter is the time between SIGTERM and SIGKILL. Default: 0.
+	// KillAfter is the time between SIGTERM and SIGKILL. The worker's
+	// [client.WorkerConfig.StuckAfter] must be longer. Default: 0.
 	KillAfter time.Duration
 	// TempFailDelay is the delay before the next attempt after ExitTempFail. Default:
 	// 0.
@@ -144,9 +146,6 @@ func (r *Runner) Handle(ctx context.Context, e *client.Execution) ([]byte, error
 
 func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger) ([]byte, error) {
 	began := time.Now()
-	e.EnforceTimeout()
-	shutdown := watchShutdown(client.Stopping(ctx))
-	defer shutdown.close()
 	if r.config.Timeout > 0 {
 		limited, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, errTimeout)
 		defer cancel()
@@ -179,7 +178,7 @@ func (r *Runner) run(ctx context.Context, e *client.Execution, log *slog.Logger)
 	}
 	log = log.With("state", cmd.ProcessState, "took", time.Since(began).Round(time.Millisecond))
 	stopped := context.Cause(ctx)
-	if stopped == nil && !p.succeeded() && !r.snoozes(p) && shutdown.explains(cmd.ProcessState) {
+	if stopped == nil && !p.succeeded() && !r.snoozes(p) && stopsignal.Ended(ctx, cmd.ProcessState) {
 		stopped = client.ErrShutdown
 	}
 	if stopped != nil {

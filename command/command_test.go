@@ -15,7 +15,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unicode/utf8"
 
@@ -470,40 +469,5 @@ func TestProgramThatJoinsAnotherGroupIsKilled(t *testing.T) {
 	killGroup(cmd)
 	if cmd.Wait() == nil {
 		t.Error("it ran to its end")
-	}
-}
-
-func TestShutdownExplainsAFailureRightAfterItOrByAStopSignal(t *testing.T) {
-	const never = time.Hour
-	for _, test := range []struct {
-		script string
-		// shutdown is when the worker begins to stop, relative to the program's exit.
-		shutdown time.Duration
-		want     bool
-	}{
-		{"kill $$", -time.Minute, true},
-		{"kill $$", signalSkew - 1, true},
-		{"kill $$", never, false},
-		{"exit 130", -time.Minute, true},
-		{"kill -9 $$", -time.Minute, false},
-		{"exit 1", 1 - signalSkew, true},
-		{"exit 1", -signalSkew, false},
-		{"exit 1", signalLatency - 1, true},
-		{"exit 1", never, false},
-	} {
-		cmd := exec.Command("sh", "-c", test.script)
-		if cmd.Run() == nil {
-			t.Fatalf("%s succeeded", test.script)
-		}
-		synctest.Test(t, func(t *testing.T) {
-			stopping := make(chan struct{})
-			watch := watchShutdown(stopping)
-			defer watch.close()
-			defer time.AfterFunc(max(test.shutdown, 0), func() { close(stopping) }).Stop()
-			time.Sleep(-test.shutdown)
-			if got := watch.explains(cmd.ProcessState); got != test.want {
-				t.Errorf("%s with a shutdown after %s: %t", test.script, test.shutdown, got)
-			}
-		})
 	}
 }

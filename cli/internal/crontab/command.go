@@ -128,7 +128,7 @@ func run(c *cli.Context, dial connection.Dialer) error {
 		s := service{watcher: w, log: log.With("console", at.consoleURL())}
 		s.worker = client.NewWorker(api, client.WorkerConfig{
 			Queues: first.queues(loader.source), Concurrency: c.Int("concurrency"), Grace: max(c.Duration("grace"), time.Nanosecond),
-			Hurry: hurry, Logger: log, QuietFailures: true, CaptureLogs: true,
+			Hurry: hurry, Logger: log, QuietFailures: true, CaptureLogs: true, StuckAfter: killAfter + time.Minute,
 		}, h.handle)
 		if s.notifications, err = newNotifications(c, api, at, loader.source, log); err != nil {
 			return err

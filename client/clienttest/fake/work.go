@@ -32,7 +32,8 @@ type workerService struct{ *Server }
 func (s workerService) Claim(
 	ctx context.Context, req *connect.Request[carillonv1.ClaimRequest],
 ) (*connect.Response[carillonv1.ClaimResponse], error) {
-	until := time.Now().Add(req.Msg.GetWait().AsDuration())
+	began := time.Now()
+	until := began.Add(req.Msg.GetWait().AsDuration())
 	for {
 		leases, next, changed := s.grant(req.Msg)
 		now := time.Now()
@@ -40,7 +41,7 @@ func (s workerService) Claim(
 			return connect.NewResponse(&carillonv1.ClaimResponse{ClaimId: req.Msg.GetClaimId(), HeartbeatNow: true}), nil
 		}
 		if len(leases) > 0 || !now.Before(until) {
-			res := &carillonv1.ClaimResponse{Leases: leases, ClaimId: req.Msg.GetClaimId()}
+			res := &carillonv1.ClaimResponse{Leases: leases, ClaimId: req.Msg.GetClaimId(), Waited: durationpb.New(now.Sub(began))}
 			return connect.NewResponse(res), nil
 		}
 		if next.IsZero() || next.After(until) {

@@ -188,6 +188,7 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	r.metrics.observe(a, time.Since(began))
 	result, err := r.outcome(ctx, e, a, verdict)
 	switch {
+	case e.MaxAttempts == 1 && a.sent && errors.Is(verdict, errUnavailable): // the host may have acted on it, so it is not sent again
 	case probe && (errors.Is(verdict, errUnavailable) || errors.Is(verdict, errEndpointStillDown)):
 		// The host may be down. Snooze, so that probes do not use up the attempts of
 		// one execution after another.
@@ -227,8 +228,11 @@ func (r *Relay) afterProbe(e *client.Execution, a response) time.Duration {
 func (r *Relay) post(ctx context.Context, id string, header http.Header, body []byte) response {
 	ctx, cancel := context.WithTimeoutCause(ctx, r.config.Timeout, fmt.Errorf("timeout after %s: no complete response", r.config.Timeout))
 	defer cancel()
-	var sent atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }})
+	var connected, sent atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn:      func(httptrace.GotConnInfo) { connected.Store(true) },
+		WroteHeaders: func() { sent.Store(true) },
+	})
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url.String(), bytes.NewReader(body))
 	if err != nil {
 		return response{err: fmt.Errorf("make request: %w", err)}
@@ -238,7 +242,8 @@ func (r *Relay) post(ctx context.Context, id string, header http.Header, body []
 	sign(req.Header, append(keys, r.config.Secrets...), id, time.Now(), body)
 	res, err := r.http.Do(req)
 	if err != nil {
-		return response{err: because(ctx, err), sent: sent.Load()}
+		// When its context ends, Do may return before another goroutine has written the request.
+		return response{err: because(ctx, err), sent: sent.Load() || connected.Load() && ctx.Err() != nil}
 	}
 	defer res.Body.Close()
 	if res.StatusCode == http.StatusSwitchingProtocols {

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -445,6 +446,29 @@ func TestFailedProbeWaitsLongerWithEachAttempt(t *testing.T) {
 		if got := r.afterProbe(test.execution, test.response); got != test.want {
 			t.Errorf("attempt %d, %+v: it waits %s, want %s", test.execution.Attempt, test.response, got, test.want)
 		}
+	}
+}
+
+func TestAProbeDoesNotRepeatTheOnlyAttemptOfAJob(t *testing.T) {
+	url := receiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
+	r := to(t, url, func(c *Config) { c.Failures, c.Pause = 1, time.Millisecond })
+	for _, step := range []struct {
+		maxAttempts uint32
+		want        string
+	}{{2, "failure"}, {2, "snooze"}, {1, "failure"}} {
+		r.Gate(t.Context(), 1)
+		if _, err := r.Handle(t.Context(), &client.Execution{MaxAttempts: step.maxAttempts}); kindOf(err) != step.want {
+			t.Errorf("with %d attempts: got %v, want a %s", step.maxAttempts, err, step.want)
+		}
+	}
+}
+
+func TestARequestThatIsStoppedBeforeItConnectsHasNotStarted(t *testing.T) {
+	r := to(t, receiver(t, func(http.ResponseWriter, *http.Request) { t.Error("the request was sent") }), nil)
+	ctx, stop := context.WithCancelCause(t.Context())
+	stop(client.ErrShutdown)
+	if _, err := r.Handle(ctx, &client.Execution{}); !errorinfo.IsUnstarted(err) {
+		t.Errorf("got %v, which does not say that nothing was sent", err)
 	}
 }
 

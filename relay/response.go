@@ -97,6 +97,8 @@ func (r *Relay) outcome(ctx context.Context, e *client.Execution, a response, ve
 	switch {
 	case errors.Is(verdict, errInterrupted) && errors.Is(context.Cause(ctx), client.ErrAttemptTimeout):
 		return nil, fmt.Errorf("%w: no complete response", client.ErrAttemptTimeout)
+	case errors.Is(verdict, errInterrupted) && !a.sent:
+		return nil, errorinfo.Unstarted(fmt.Errorf("stopped, %w", context.Cause(ctx)))
 	case errors.Is(verdict, errInterrupted):
 		return nil, fmt.Errorf("stopped, %w", context.Cause(ctx))
 	case a.err != nil && !a.sent:

@@ -25,7 +25,9 @@ import (
 // job's slices, maps or pointers until Create returns.
 //
 // Common errors are [ErrInvalid], [ErrAlreadyExists], [ErrOverloaded] and
-// [ErrUnavailable]; see [Error] for their details.
+// [ErrUnavailable]; see [Error] for their details. If the job may have been created
+// despite the error, that is an [*AmbiguousCreateError]. A handler that creates a job with
+// the unique key of its own job gets [ErrFailedPrecondition], and should snooze instead.
 func (c *Client) Create(ctx context.Context, job Job) (Receipt, error) {
 	receipt, err := c.CreateJob(ctx, job.Spec(), WithIdempotencyKey(job.IdempotencyKey), WithCreateBefore(job.CreateBefore))
 	if err != nil {
@@ -71,6 +73,18 @@ func (c *Client) CreateJob(
 		opt(req)
 	}
 	identify(req)
+	receipt, err := c.create(ctx, req)
+	if err != nil {
+		return nil, withIdentity(err, req)
+	}
+	if err := refuseOwnKey(ctx, receipt); err != nil {
+		return nil, err
+	}
+	return receipt, nil
+}
+
+// create sends a request that has its identity, if possible in a batch with those of other callers.
+func (c *Client) create(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.JobReceipt, error) {
 	if !c.options.merge {
 		return c.createOne(ctx, standard, req)
 	}
@@ -300,6 +314,9 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 		receipt, refused := createResult(result)
 		if refused != nil {
 			results[i].Err = earlier.correct(refused)
+			continue
+		}
+		if results[i].Err = refuseOwnKey(ctx, receipt); results[i].Err != nil {
 			continue
 		}
 		c.report(result.GetWarnings())

@@ -1,6 +1,12 @@
 package client
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
@@ -18,6 +24,54 @@ func identify(req *carillonv1.CreateJobRequest) {
 		req.Job.Id = jobid.New()
 	}
 	req.IdempotencyKey = keyOr(req.GetIdempotencyKey())
+}
+
+// AmbiguousCreateError is the error of a create that may have been applied, as after a timeout.
+// Repeat the create with this id and key: that returns the job's receipt, and creates the job
+// only if it does not exist.
+type AmbiguousCreateError struct {
+	// JobID and IdempotencyKey are those of the request, whether the caller or the client chose
+	// them. JobID is empty if the server derives the id from a key.
+	JobID, IdempotencyKey string
+	// Err is the failure of the call.
+	Err error
+}
+
+func (e *AmbiguousCreateError) Error() string {
+	identity := fmt.Sprintf("the idempotency key %q", e.IdempotencyKey)
+	if e.JobID != "" {
+		identity = fmt.Sprintf("the id %q and %s", e.JobID, identity)
+	}
+	return fmt.Sprintf("%v; the job may have been created, so repeat the create only with %s", e.Err, identity)
+}
+
+func (e *AmbiguousCreateError) Unwrap() error { return e.Err }
+
+// withIdentity adds a request's identity to its error if the outcome is unknown. err may be nil.
+func withIdentity(err error, req *carillonv1.CreateJobRequest) error {
+	failed, ok := errors.AsType[*Error](err)
+	if !ok || failed.NotApplied || failed.isRefusal() && !failed.hinted { // with a hint, an earlier try has cleared NotApplied
+		return err
+	}
+	return &AmbiguousCreateError{JobID: req.GetJob().GetId(), IdempotencyKey: req.GetIdempotencyKey(), Err: err}
+}
+
+// refuseOwnKey returns an error if a create did nothing because the caller's own job has the
+// unique key. No job would run after that one has ended.
+func refuseOwnKey(ctx context.Context, receipt *carillonv1.JobReceipt) error {
+	if receipt.GetOutcome() != carillonv1.CreateOutcome_CREATE_OUTCOME_EXISTS {
+		return nil
+	}
+	tenant, jobID := os.Getenv("CARILLON_TENANT"), os.Getenv("CARILLON_JOB_ID") // in a program that `carillon work` runs
+	if scope, ok := ctx.Value(scopeKey{}).(handlerScope); ok {
+		tenant, jobID = scope.execution.Tenant, scope.execution.jobID
+	}
+	if receipt.GetTenant() != tenant || receipt.GetId() != jobID {
+		return nil
+	}
+	return notSent(connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
+		"no job was created, because the running job %q has this unique key itself; to run it again later, snooze it: "+
+			"return client.SnoozeFor from a handler, or exit with code 75 from a program", jobID)))
 }
 
 // newItemKey returns a key for an item of BatchCreateJobs. The key is stored in the caller's

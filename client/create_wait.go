@@ -21,8 +21,7 @@ import (
 //
 // The wait lasts until ctx ends, or for req.Wait if that is set; any length is allowed.
 // If only the wait fails, the receipt is returned with the error, and WaitJob continues
-// the wait. Without a receipt, the error is that of a create: repeat the call with the
-// same id or idempotency key to learn whether the job exists.
+// the wait. Without a receipt, the error is that of [Client.Create].
 func (c *Client) CreateAndWait(
 	ctx context.Context, req *carillonv1.CreateJobRequest,
 ) (*carillonv1.JobReceipt, *carillonv1.Execution, error) {
@@ -32,17 +31,19 @@ func (c *Client) CreateAndWait(
 		return nil, nil, err
 	}
 	receipt := receiptOf(res)
+	if err := refuseOwnKey(ctx, receipt); err != nil {
+		return nil, nil, err
+	}
 	if res.GetFinished() {
 		return receipt, res.GetExecution(), nil
 	}
-	rest := &carillonv1.WaitJobRequest{Id: receipt.Id, Tenant: receipt.Tenant, PayloadFormat: req.GetPayloadFormat()}
+	rest := &carillonv1.WaitJobRequest{
+		Id: receipt.Id, Tenant: receipt.Tenant, Incarnation: receipt.Incarnation, PayloadFormat: req.GetPayloadFormat(),
+	}
 	if req.GetWait() != nil {
 		rest.Wait = durationpb.New(req.Wait.AsDuration() - time.Since(began))
 	}
 	e, err := c.WaitJob(ctx, rest)
-	if e != nil && e.GetIncarnation() != receipt.GetIncarnation() {
-		return receipt, nil, errIDReused(receipt.Id)
-	}
 	created := ambiguity{seen: true} // the error must not say that nothing was applied
 	return receipt, cmp.Or(e, res.GetExecution()), created.correctCall(err)
 }
@@ -68,14 +69,10 @@ func (c *Client) createWithWait(ctx context.Context, req *carillonv1.CreateJobRe
 	var earlier ambiguity
 	res, err := unary(ctx, c, earlier.watch(standard), c.jobs.CreateJob, create)
 	if !errors.As(err, new(tooOldError)) {
-		return res, err
+		return res, withIdentity(err, create)
 	}
 	// The identity stays the same, because an earlier try may have reached a newer node.
 	create.Wait, create.PayloadFormat = nil, 0
 	res, err = unary(ctx, c, standard, c.jobs.CreateJob, create)
-	return res, earlier.correctCall(err)
-}
-
-func errIDReused(id string) error {
-	return fmt.Errorf("%w: job %q was removed, and its id now belongs to another job", ErrNotFound, id)
+	return res, withIdentity(earlier.correctCall(err), create)
 }

@@ -238,12 +238,19 @@ func (e *Error) CreatedNothing() bool { return e.NotApplied || e.refused }
 
 // ofCreate records whether the server has refused one try of a create.
 func (e *Error) ofCreate() *Error {
+	e.refused = e.isRefusal()
+	return e
+}
+
+// isRefusal reports whether the server has declined the last try of a create.
+func (e *Error) isRefusal() bool {
 	switch e.Code {
 	case connect.CodeInvalidArgument, connect.CodeAlreadyExists, connect.CodeFailedPrecondition,
 		connect.CodeResourceExhausted, connect.CodeUnauthenticated, connect.CodePermissionDenied:
-		e.refused = e.fromServer
+		return e.fromServer
+	default:
+		return false
 	}
-	return e
 }
 
 // shouldFailOver reports whether the call might succeed on another node.

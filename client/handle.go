@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -23,26 +24,34 @@ import (
 //   - []byte is passed through unchanged.
 //   - A pointer to a generated protobuf message uses protobuf JSON, or the binary
 //     format if the job's content type is application/protobuf or
-//     application/x-protobuf. The result uses the same format as the payload. Unknown
-//     fields are ignored.
+//     application/x-protobuf. The result uses the same format as the payload.
 //   - struct{} as the result type means no result. As the payload type, it allows an
 //     empty payload.
 //   - Any other type uses encoding/json.
 //
 // A payload that cannot be decoded is a [NonRetryable] error, because another attempt
-// would fail in the same way; see also [WorkerConfig.StrictPayloads]. If the result cannot
-// be encoded, the job still succeeds, and reading it gives [ErrResultUnavailable]. If f is
-// nil, Handle returns a nil Handler, which [Worker.Validate] rejects.
+// would fail in the same way. So is one with an integer that a field of type any would round.
+// If the result cannot be encoded, the job still succeeds, and reading it gives
+// [ErrResultUnavailable]. If f is nil, Handle returns a nil Handler, which [Worker.Validate] rejects.
+//
+// A job with a field that the payload's type lacks waits for [WorkerConfig.WaitForUpgrade], and
+// then becomes a dead letter. Workflow steps are exempt. To read only a part of a payload, such as
+// an event of another system, take it as []byte and decode it in f.
 func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, error)) Handler {
+	return handle(f, func(R) error { return nil }) // the result's reader may decode it as any type
+}
+
+// handle is Handle with a check of the result.
+func handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, error), check func(R) error) Handler {
 	if f == nil {
 		return nil
 	}
 	return func(ctx context.Context, e *Execution) ([]byte, error) {
 		payload, unknown, err := values.Decode[T](e.Payload, e.ContentType)
 		if unknown != nil && e.Step == "" { // a step often needs only a part of its workflow's payload
-			err = checkUnknownField(ctx, unknown)
+			err = notHandled(unknown)
 		}
-		if err != nil {
+		if err = cmp.Or(err, values.Rounding[T](e.Payload)); err != nil {
 			return nil, NonRetryable(fmt.Errorf("decode payload as %s: %w", reflect.TypeFor[T](), err))
 		}
 		result, err := f(ctx, e, payload)
@@ -50,7 +59,7 @@ func Handle[T, R any](f func(ctx context.Context, e *Execution, payload T) (R, e
 			return nil, err
 		}
 		encoded, err := values.Encode(result, e.ContentType)
-		if err != nil {
+		if err = cmp.Or(err, check(result)); err != nil {
 			Logger(ctx).Warn("the job succeeded, but its result is unavailable", "error", err)
 			return truncate.Unavailable(fmt.Sprintf("encode result of %s: %v", reflect.TypeFor[R](), err)), nil
 		}
@@ -100,7 +109,7 @@ func Mux(handlers map[string]Handler) Handler {
 func Checkpoint[T any](e *Execution) (last T, save func(T) error, err error) {
 	save = func(next T) error {
 		encoded, err := json.Marshal(next)
-		if err != nil {
+		if err = cmp.Or(err, values.Check(next)); err != nil {
 			return fmt.Errorf("encode progress of %s: %w", reflect.TypeFor[T](), err)
 		}
 		return e.SetProgress(encoded)

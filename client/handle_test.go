@@ -54,9 +54,9 @@ func TestHandleDecodesThePayloadAndEncodesTheResult(t *testing.T) {
 		{"no result", client.Handle(func(context.Context, *client.Execution, mail) (struct{}, error) { return struct{}{}, nil }),
 			`{}`, "", ""},
 		{"no payload", client.Handle(func(context.Context, *client.Execution, struct{}) (int, error) { return 1, nil }), "", "", "1"},
-		{"a message with a newer field", client.Handle(func(_ context.Context, _ *client.Execution, f *carillonv1.Failed) (string, error) {
+		{"a message as JSON", client.Handle(func(_ context.Context, _ *client.Execution, f *carillonv1.Failed) (string, error) {
 			return f.GetError(), nil
-		}), `{"error":"x","newer":1}`, "", `"x"`},
+		}), `{"error":"x"}`, "", `"x"`},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

@@ -5,16 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"maps"
 	"reflect"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/client/internal/jsoncheck"
-	"github.com/carillon-scheduler/carillon/client/internal/throttle"
 	"github.com/carillon-scheduler/carillon/client/internal/values"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -40,8 +36,8 @@ type Kind[A, R any] struct {
 // debounce key gets the prefix "NAME:", so that kinds which share a queue cannot
 // displace each other's jobs. A sequence key gets none, so that one sequence can have
 // several kinds. With Steps, the job gets no [HandlerHeader], because they are routed by
-// their names. Errors match [ErrInvalid]. It warns through [slog.Default] if JSON would change
-// the argument, as it does a struct in a field of type any.
+// their names. Errors match [ErrInvalid]. An argument that JSON would change is refused,
+// such as a struct or an integer above 2^53 in a field of type any.
 func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	switch {
 	case k.Name == "":
@@ -53,11 +49,6 @@ func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	var err error
 	if job.Payload, job.ContentType, err = encodeArgument(arg); err != nil {
 		return Job{}, fmt.Errorf("%w: encode the argument of %q: %w", ErrInvalid, k.Name, err)
-	}
-	if _, isMessage := any(arg).(proto.Message); !isMessage {
-		if change := jsoncheck.Change(arg); change != nil && argumentWarnings.Allow(k.Name, time.Hour) {
-			slog.Warn("a job's argument will not arrive unchanged", "kind", k.Name, "change", change)
-		}
 	}
 	job.Queue = cmp.Or(job.Queue, k.Queue)
 	job.Headers = map[string]string{}
@@ -73,12 +64,13 @@ func (k Kind[A, R]) Job(arg A, options Job) (Job, error) {
 	return job, nil
 }
 
-var argumentWarnings throttle.Keys
-
 // encodeArgument is the inverse of values.Decode.
 func encodeArgument[A any](arg A) (payload []byte, contentType string, err error) {
 	if raw, ok := any(&arg).(*[]byte); ok {
 		return *raw, "application/octet-stream", nil
+	}
+	if err := values.Check(arg); err != nil {
+		return nil, "", err
 	}
 	var value any = arg
 	if message, ok := value.(proto.Message); ok {
@@ -104,12 +96,13 @@ func (k Kind[A, R]) Create(ctx context.Context, c *Client, arg A, options Job) (
 }
 
 // Register adds f to the handlers that will be passed to [Mux]. It panics if the kind
-// has no name or already has a handler there.
+// has no name or already has a handler there. A result that JSON would change is read as
+// [ErrResultUnavailable].
 func (k Kind[A, R]) Register(handlers map[string]Handler, f func(ctx context.Context, e *Execution, arg A) (R, error)) {
 	if k.Name == "" || handlers[k.Name] != nil {
 		panic(fmt.Sprintf("client: the name %q of a kind is empty or already registered", k.Name))
 	}
-	handlers[k.Name] = Handle(f)
+	handlers[k.Name] = handle(f, values.Check[R])
 }
 
 // Wait waits until a one-shot job has ended, as [Client.WaitJob] does, and returns its
@@ -119,14 +112,11 @@ func (k Kind[A, R]) Register(handlers map[string]Handler, f func(ctx context.Con
 // The error is a [*JobError] if the job did not succeed, and otherwise one of
 // [ResultOf].
 func (k Kind[A, R]) Wait(ctx context.Context, c *Client, receipt Receipt) (result R, err error) {
-	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID, Tenant: receipt.Tenant})
-	if err == nil && receipt.Incarnation != 0 && e.GetIncarnation() != receipt.Incarnation {
-		return result, errIDReused(receipt.ID)
-	}
+	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID, Tenant: receipt.Tenant, Incarnation: receipt.Incarnation})
 	if err != nil {
 		return result, err
 	}
-	return k.latestResult(ctx, c, receipt.Tenant, e)
+	return k.Result(e)
 }
 
 // CreateAndWait is [Kind.Create] followed by [Kind.Wait], in one request if the job is
@@ -142,20 +132,9 @@ func (k Kind[A, R]) CreateAndWait(ctx context.Context, c *Client, arg A, options
 		receipt = newReceipt(created)
 	}
 	if err == nil {
-		result, err = k.latestResult(ctx, c, receipt.Tenant, e)
+		result, err = k.Result(e)
 	}
 	return result, receipt, err
-}
-
-// latestResult returns the result of an execution that has ended, or of the debounced job that replaced it.
-func (k Kind[A, R]) latestResult(ctx context.Context, c *Client, tenant string, e *carillonv1.Execution) (result R, err error) {
-	for e.GetReplacedBy() != "" {
-		e, err = c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: e.GetReplacedBy(), Tenant: tenant})
-		if err != nil {
-			return result, err
-		}
-	}
-	return k.Result(e)
 }
 
 // Result decodes the result of an execution that has ended, such as one from
@@ -169,14 +148,13 @@ func (k Kind[A, R]) Result(e *carillonv1.Execution) (result R, err error) {
 		return result, &JobError{Execution: e}
 	case reflect.TypeFor[R]() == reflect.TypeFor[struct{}]():
 		return result, nil
-	case e.GetRedacted():
-		return result, fmt.Errorf("%w: execution %s succeeded, but reading its result needs permission to read payloads", ErrPermissionDenied, e.GetId())
 	}
 	encoded, err := ResultOf(e)
 	if err != nil || len(encoded) == 0 {
 		return result, err
 	}
-	if result, _, err = values.Decode[R](encoded, ""); err != nil {
+	result, _, err = values.Decode[R](encoded, "")
+	if err = cmp.Or(err, values.Rounding[R](encoded)); err != nil {
 		return result, fmt.Errorf("decode the result of execution %s as %s: %w", e.GetId(), reflect.TypeFor[R](), err)
 	}
 	return result, nil

@@ -31,9 +31,14 @@ var ErrResultTruncated = errors.New("the result was truncated")
 var ErrResultUnavailable = errors.New("the result is unavailable")
 
 // ResultOf returns an execution's result, in whichever payload format it was requested.
-// Call it before decoding a result: it fails with [ErrResultTruncated] if a part is missing,
-// and with [ErrResultUnavailable] if the worker could not encode it.
+// Call it before decoding a result: it fails with [ErrPermissionDenied] if the caller may
+// not read it, with [ErrResultTruncated] if a part is missing, and with
+// [ErrResultUnavailable] if the worker could not encode it.
 func ResultOf(e *carillonv1.Execution) ([]byte, error) {
+	if e.GetRedacted() {
+		return nil, fmt.Errorf("%w: the result of execution %s needs permission to read payloads (a token with --read-payloads)",
+			ErrPermissionDenied, e.GetId())
+	}
 	result := e.GetResult()
 	if text := e.GetResultText() + e.GetResultJson(); text != "" {
 		result = []byte(text)
@@ -74,44 +79,31 @@ const (
 // WaitJob waits until a one-shot job has ended and returns its execution, with the
 // result or error. A nil error does not mean that the job succeeded; check the state:
 //
-//	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID})
+//	e, err := c.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: receipt.ID, Incarnation: receipt.Incarnation})
 //	if err == nil && e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
 //		use(client.ResultOf(e))
 //	}
 //
 // It waits through retries, pauses, rescheduling and failovers. A deleted job ends as
-// cancelled. It returns [ErrFailedPrecondition] for a recurring job.
+// cancelled. If a newer job with the same debounce key replaces the job, the execution is
+// that one's. It returns [ErrFailedPrecondition] for a recurring job, and [ErrNotFound] if
+// the id belongs to another job than req.Incarnation names.
 //
 // The wait lasts until ctx ends, or for req.Wait if that is set; any length is allowed.
 // In the latter case the error is [ErrNotFinished]. The client's timeout does not limit
 // the wait. If ctx has no deadline, it limits how long the cluster may be unavailable.
 // With any error, the execution is the last one seen, or nil.
 func (c *Client) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.Execution, error) {
-	limit, next := req.GetWait(), &carillonv1.WaitJobRequest{}
+	next := &carillonv1.WaitJobRequest{FollowReplacements: new(true)}
 	proto.Merge(next, req)
-	var last *carillonv1.Execution
-	var isReplaced bool
-	return c.awaitResult(ctx, limit, func(ctx context.Context, p policy, wait *durationpb.Duration) (*carillonv1.Execution, error) {
-		if !isReplaced {
-			next.Wait = wait
-			res, err := unary(ctx, c, p, c.activity.WaitJob, next)
-			if err != nil {
-				return nil, err
-			}
-			e := res.GetExecution()
-			if e == nil {
-				return nil, nil
-			}
-			// The job may have been deleted between two polls, and its id reused.
-			if isReplaced = last != nil && e.GetIncarnation() != last.GetIncarnation(); !isReplaced {
-				last = e
-				return e, nil
-			}
-			wait = durationpb.New(0)
+	return c.awaitResult(ctx, req.GetWait(), func(ctx context.Context, p policy, wait *durationpb.Duration) (*carillonv1.Execution, error) {
+		next.Wait = wait
+		res, err := unary(ctx, c, p, c.activity.WaitJob, next)
+		e := res.GetExecution()
+		if e != nil { // the next poll is for this job, which may be a replacement, even if its id is reused meanwhile
+			next.Id, next.Incarnation = e.GetJobId(), e.GetIncarnation()
 		}
-		res, err := unary(ctx, c, p, c.executions.GetExecution,
-			&carillonv1.GetExecutionRequest{Id: last.GetId(), Wait: wait, PayloadFormat: next.GetPayloadFormat()})
-		return res.GetExecution(), err
+		return e, err
 	})
 }
 

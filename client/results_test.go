@@ -48,7 +48,7 @@ func (j *slowJob) poll(ctx context.Context, host string, wait time.Duration) (*c
 			return nil, ctx.Err()
 		}
 	}
-	e := &carillonv1.Execution{Id: "first", Incarnation: 1, State: carillonv1.ExecutionState_EXECUTION_STATE_LEASED}
+	e := &carillonv1.Execution{Id: "first", JobId: "a", Incarnation: 1, State: carillonv1.ExecutionState_EXECUTION_STATE_LEASED}
 	if !time.Now().Before(j.endsAt) {
 		e.State = carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 	}
@@ -61,6 +61,9 @@ func (j *slowJob) Do(r *http.Request) (*http.Response, error) {
 	mux.Handle(waitJob, connect.NewUnaryHandlerSimple(waitJob,
 		func(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {
 			if !j.reusedAt.IsZero() && time.Now().After(j.reusedAt) {
+				if req.Incarnation == 1 {
+					return nil, connect.NewError(connect.CodeNotFound, errors.New("another job has the id"))
+				}
 				other := &carillonv1.Execution{Id: "second", Incarnation: 2, State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED}
 				return &carillonv1.WaitJobResponse{Finished: true, Execution: other}, nil
 			}
@@ -175,8 +178,19 @@ func TestWaitJobStaysWithItsJobWhenTheIDIsReused(t *testing.T) {
 	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
 		job.reusedAt = time.Now().Add(time.Minute)
 		e, err := c.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a"})
-		wantSucceeded(t, e, err)
+		if !errors.Is(err, client.ErrNotFound) || e.GetId() != "first" {
+			t.Errorf("the wait ended with %v, %v", e, err)
+		}
 	})
+}
+
+func TestARedactedResultIsDenied(t *testing.T) {
+	e := &carillonv1.Execution{State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Redacted: true}
+	_, rawErr := client.ResultOf(e)
+	_, typedErr := client.Kind[int, int]{}.Result(e)
+	if !errors.Is(rawErr, client.ErrPermissionDenied) || !errors.Is(typedErr, client.ErrPermissionDenied) {
+		t.Errorf("the errors are %v and %v", rawErr, typedErr)
+	}
 }
 
 func TestGetExecutionAllowsTimeForItsWait(t *testing.T) {

@@ -32,18 +32,3 @@ func (r *run) waitForUpgrade(ctx context.Context, e *Execution, failed *carillon
 		Logger(ctx).Warn(message, "job", e.jobID, "error", failed.Error, "limit", wait)
 	}
 }
-
-// checkUnknownField decides about a payload with a field that the handler's type lacks.
-// It returns nil if the handler may run without it.
-func checkUnknownField(ctx context.Context, unknown error) error {
-	scope, ok := ctx.Value(scopeKey{}).(handlerScope)
-	switch {
-	case !ok:
-	case scope.run.worker.config.StrictPayloads:
-		return notHandled(unknown)
-	case scope.run.fieldWarnings.Allow(scope.execution.handlerName, time.Hour):
-		Logger(ctx).Warn("the handler ignores a field of its payload: set StrictPayloads to leave such jobs to a newer worker",
-			"handler", scope.execution.handlerName, "error", unknown)
-	}
-	return nil
-}

@@ -2,8 +2,12 @@ package client_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
@@ -14,13 +18,13 @@ var oldHandler = client.Handle(func(context.Context, *client.Execution, struct{ 
 	return struct{}{}, nil
 })
 
-func TestAnUnknownFieldWarnsOrWaitsForANewerWorker(t *testing.T) {
+func TestAnUnknownFieldWaitsForANewerWorker(t *testing.T) {
 	const dead = carillonv1.ExecutionState_EXECUTION_STATE_DEAD
 	s := clienttest.Start(t)
 	logger, logged := countingLogger()
 	ids := map[string]string{}
 	for queue, config := range map[string]client.WorkerConfig{
-		"lenient": {}, "strict": {StrictPayloads: true}, "waiting": {StrictPayloads: true, WaitForUpgrade: 5 * time.Second},
+		"impatient": {WaitForUpgrade: -1}, "waiting": {WaitForUpgrade: 5 * time.Second},
 	} {
 		config.Queues, config.Logger = []string{queue}, logger
 		ids[queue] = create(t, s.Client(), client.Job{Queue: queue, Payload: []byte(`{"To": "ada", "Cc": "grace"}`)})
@@ -33,13 +37,32 @@ func TestAnUnknownFieldWarnsOrWaitsForANewerWorker(t *testing.T) {
 		}
 	}
 	s.Advance(4 * time.Second)
-	expect("lenient", succeeded)
-	expect("strict", dead)
+	expect("impatient", dead)
 	expect("waiting", retrying)
 	s.Advance(2 * time.Second)
 	expect("waiting", dead)
-	if logged("ignores a field") != 1 || logged("waits for a newer worker") == 0 {
+	if logged("waits for a newer worker") == 0 {
 		t.Error("a warning is missing")
+	}
+}
+
+func TestAnUnknownFieldOfAMessageKeepsItsHandlerFromRunning(t *testing.T) {
+	handler := client.Handle(func(context.Context, *client.Execution, *carillonv1.JobSpec) (struct{}, error) {
+		return struct{}{}, nil
+	})
+	newer := &carillonv1.JobSpec{Retry: &carillonv1.RetryPolicy{}}
+	newer.Retry.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1))
+	binary, err := proto.Marshal(newer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, e := range map[string]*client.Execution{
+		`unknown field "dryRun"`: {Payload: []byte(`{"retry": {"dryRun": true}}`)},
+		"unknown field 999":      {Payload: binary, ContentType: "application/protobuf"},
+	} {
+		if _, err := handler(t.Context(), e); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
 	}
 }
 

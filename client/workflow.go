@@ -102,6 +102,9 @@ type Item struct {
 // Items iterates over the items that an ancestor of this workflow step has started, in
 // order. It fetches a page at a time, and stops after the first error. It needs only the
 // worker's credentials, and works until the attempt ends.
+//
+// An item whose result was not stored whole has no Result, and comes with [ErrResultTruncated]
+// or [ErrResultUnavailable]. The iteration can continue after these two errors.
 func (e *Execution) Items(ctx context.Context, step string) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		c := e.client
@@ -112,7 +115,11 @@ func (e *Execution) Items(ctx context.Context, step string) iter.Seq2[Item, erro
 		req := &carillonv1.ListItemsRequest{Id: e.id, LeaseToken: e.token, Step: step}
 		for x, err := range paging.Items(pages(ctx, c, standard, c.steps.ListItems, req), (*carillonv1.ListItemsResponse).GetExecutions) {
 			succeeded := x.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
-			if !yield(Item{Index: x.GetItem(), Value: x.GetPayload(), Succeeded: succeeded, Result: x.GetResult(), Error: x.GetError()}, err) {
+			item := Item{Index: x.GetItem(), Value: x.GetPayload(), Succeeded: succeeded, Error: x.GetError()}
+			if err == nil {
+				item.Result, err = ResultOf(x)
+			}
+			if !yield(item, err) {
 				return
 			}
 		}

@@ -12,13 +12,15 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 )
 
-// itemLine is one line of CARILLON_ITEMS_FILE. A result is always a string, so that its type does not depend on what a program printed.
+// itemLine is one line of CARILLON_ITEMS_FILE. A whole result is a string, so that its type does not depend on what a program printed.
 type itemLine struct {
 	Step      string          `json:"step"`
 	Index     uint32          `json:"index"`
 	Value     json.RawMessage `json:"value"`
 	Succeeded bool            `json:"succeeded"`
-	Result    string          `json:"result"`
+	// Result is nil if it was not stored whole, and ResultError then says why.
+	Result      *string `json:"result"`
+	ResultError string  `json:"resultError,omitempty"`
 	// ResultBase64 replaces a Result that is not UTF-8.
 	ResultBase64 []byte `json:"resultBase64,omitempty"`
 	Error        string `json:"error"`
@@ -42,14 +44,16 @@ func writeItems(ctx context.Context, w io.Writer, e *client.Execution, ancestors
 	encoder.SetEscapeHTML(false)
 	for _, step := range ancestors {
 		for item, err := range e.Items(ctx, step) {
-			if err != nil {
-				return err
-			}
 			line := itemLine{Step: step, Index: item.Index, Value: item.Value, Succeeded: item.Succeeded, Error: item.Error}
-			if utf8.Valid(item.Result) {
-				line.Result = string(item.Result)
-			} else {
-				line.ResultBase64 = item.Result
+			switch {
+			case errors.Is(err, client.ErrResultTruncated), errors.Is(err, client.ErrResultUnavailable):
+				line.ResultError = err.Error()
+			case err != nil:
+				return err
+			case utf8.Valid(item.Result):
+				line.Result = new(string(item.Result))
+			default:
+				line.Result, line.ResultBase64 = new(""), item.Result
 			}
 			if err := encoder.Encode(line); err != nil {
 				return err

@@ -3,6 +3,7 @@ package clienttest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -139,6 +140,53 @@ func TestAKindCarriesEveryTypeThatHandleDoes(t *testing.T) {
 	}
 	if _, err := echo(t, srv, "x", func(s string) string { return strings.Repeat(s, client.MaxResult) }); !errors.Is(err, client.ErrResultTruncated) {
 		t.Errorf("an oversized result: %v", err)
+	}
+}
+
+func TestAValueThatJSONWouldChangeIsRefusedWithItsFix(t *testing.T) {
+	const fix = "declare its type instead of any"
+	srv := clienttest.Start(t)
+	kind := client.Kind[map[string]any, map[string]any]{Name: "echo"}
+	if _, err := kind.Job(map[string]any{"id": int64(1<<53 + 1)}, client.Job{}); !errors.Is(err, client.ErrInvalid) {
+		t.Errorf("an argument: %v", err)
+	}
+	_, err := echo(t, srv, map[string]any{}, func(map[string]any) map[string]any { return map[string]any{"at": time.Now()} })
+	if !errors.Is(err, client.ErrResultUnavailable) || !strings.Contains(err.Error(), fix) {
+		t.Errorf("a result: %v", err)
+	}
+	foreign := []byte(`{"id": 9007199254740993}`)
+	handler := client.Handle(func(context.Context, *client.Execution, map[string]any) (int, error) { return 0, nil })
+	_, payloadErr := handler(t.Context(), &client.Execution{Payload: foreign})
+	_, resultErr := kind.Result(&carillonv1.Execution{State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Result: foreign})
+	for _, err := range []error{payloadErr, resultErr} {
+		if err == nil || !strings.Contains(err.Error(), fix) {
+			t.Errorf("an integer from another language: %v", err)
+		}
+	}
+}
+
+func TestAHandlerCannotCreateAJobWithItsOwnUniqueKey(t *testing.T) {
+	srv := clienttest.Start(t)
+	poll, handlers := client.Kind[struct{}, []string]{Name: "poll"}, map[string]client.Handler{}
+	own, other := client.Job{UniqueKey: "own"}, client.Job{UniqueKey: "other", Queue: "idle"}
+	poll.Register(handlers, func(ctx context.Context, _ *client.Execution, _ struct{}) ([]string, error) {
+		_, createErr := poll.Create(ctx, srv.Client(), struct{}{}, own)
+		_, _, waitErr := poll.CreateAndWait(ctx, srv.Client(), struct{}{}, own)
+		job, _ := poll.Job(struct{}{}, own)
+		batch, err := srv.Client().BatchCreateJobs(ctx, &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{job.Request()}})
+		if err != nil {
+			return nil, err
+		}
+		_, err = poll.Create(ctx, srv.Client(), struct{}{}, other)
+		return []string{fmt.Sprint(createErr), fmt.Sprint(waitErr), fmt.Sprint(batch[0].Err)}, err
+	})
+	createKind(t, srv, poll, struct{}{}, other)
+	receipt := createKind(t, srv, poll, struct{}{}, own)
+	srv.Work(client.WorkerConfig{Queues: []string{"default"}}, client.Mux(handlers))
+	srv.Advance(time.Second)
+	messages, err := poll.Wait(t.Context(), srv.Client(), receipt)
+	if err != nil || strings.Count(strings.Join(messages, "\n"), "snooze it") != 3 {
+		t.Errorf("the errors are %q, %v", messages, err)
 	}
 }
 

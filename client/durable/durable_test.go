@@ -78,7 +78,7 @@ func TestAFailedFunctionMayRunAgainWithTheSameKey(t *testing.T) {
 		for _, failure := range []error{io.EOF, nil} {
 			value, err := durable.Run(ctx, "flaky", func(ctx context.Context) (any, error) {
 				f.note(durable.Key(ctx))
-				return 1, failure
+				return 1.0, failure
 			})
 			f.note(fmt.Sprintf("%T", value), err, durable.Key(ctx))
 		}

@@ -161,10 +161,8 @@ func TestLikelyMistakesGetAWarning(t *testing.T) {
 		_ = failToSend(ctx)
 		_ = failToSend(ctx)
 		f.note("retried")
-		_, _ = durable.Run(ctx, "refund", returning(1))
-		_, _ = durable.Run(ctx, "text", returning[any]("1"))
-		return errorOf(durable.Run(ctx, "price", returning[any](1)))
+		return errorOf(durable.Run(ctx, "refund", returning(1)))
 	})
 	f.Advance(time.Second)
-	f.expectEvents("retried", "warning about send", "warning about price")
+	f.expectEvents("retried", "warning about send")
 }

@@ -1,6 +1,7 @@
 package durable
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -134,18 +135,20 @@ func run[T any](
 			Name: name, Message: entry.GetError(), Type: entry.GetErrorType(), Attempts: entry.GetFailures(), TimedOut: entry.GetTimedOut(),
 		}
 	}
-	result, err = decode[T](call, entry, "")
-	returned, stored := reflect.TypeOf(value), reflect.TypeOf(result)
-	if err == nil && returned != nil && returned != stored {
-		call.Warn(fmt.Sprintf("a step's result changed from %v to %v when it was stored: declare its type instead of any", returned, stored))
-	}
-	return result, err
+	return decode[T](call, entry, "")
 }
 
-func encode(value any) ([]byte, error) {
+// encode returns what to store for a step's result, unless the handler would get back another value.
+func encode[T any](value T) ([]byte, error) {
 	encoded, err := values.Encode(value, "")
-	if err != nil {
+	if err = cmp.Or(err, values.Check(value)); err != nil {
 		return nil, fmt.Errorf("encode the result: %w", err)
+	}
+	if reflect.TypeFor[T]().Kind() == reflect.Interface {
+		stored, _, _ := values.Decode[T](encoded, "")
+		if reflect.TypeOf(stored) != reflect.TypeOf(value) {
+			return nil, fmt.Errorf("the result is a %T, but would be read back as a %T; declare its type instead of any", value, stored)
+		}
 	}
 	if len(encoded) > client.MaxResult {
 		return nil, fmt.Errorf("the result has %d bytes; the limit is %d", len(encoded), client.MaxResult)

@@ -1,4 +1,4 @@
-// Package jsoncheck finds what encoding/json would silently change in a job's argument. Its functions are pure.
+// Package jsoncheck finds what encoding/json would silently change in an argument or a result. Its functions are pure.
 package jsoncheck
 
 import (
@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strconv"
+	"strings"
 	"unicode/utf8"
 )
 
@@ -32,6 +34,39 @@ func Unmarshal[T any](data []byte) (value T, unknown, err error) {
 	return value, unknown, nil
 }
 
+// Rounding describes an integer in data that is rounded because T has an interface in its place, or returns nil.
+func Rounding[T any](data []byte) error {
+	if !hasLongNumber(data) {
+		return nil
+	}
+	var exact T
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	if decoder.Decode(&exact) != nil {
+		return nil // Unmarshal reports it
+	}
+	return Change(exact)
+}
+
+// hasLongNumber reports whether data has as many consecutive digits as maxExact.
+func hasLongNumber(data []byte) bool {
+	digits := 0
+	for _, b := range data {
+		if b < '0' || b > '9' {
+			digits = 0
+		} else if digits++; digits == 16 {
+			return true
+		}
+	}
+	return false
+}
+
+// isRounded reports whether n is an integer that does not survive as a float64.
+func isRounded(n json.Number) bool {
+	f, _ := n.Float64()
+	return !strings.ContainsAny(string(n), ".eE") && strconv.FormatFloat(f, 'f', -1, 64) != string(n)
+}
+
 // Change describes a part of value that would differ after it was encoded and then decoded as a T, or returns nil.
 // It trusts types that encode themselves, and skips unexported fields.
 func Change[T any](value T) error { return change(reflect.ValueOf(&value).Elem(), false, 0) }
@@ -45,20 +80,19 @@ func change(v reflect.Value, isUntyped bool, depth int) (err error) {
 	isOpaque := encodesItself(t) || kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8
 	switch {
 	case isUntyped && (isOpaque || kind == reflect.Struct):
-		return fmt.Errorf("a %s in an interface arrives in its JSON form", t)
+		return fmt.Errorf("a %s in an interface arrives in its JSON form; declare its type instead of any", t)
 	case isOpaque:
-	case isUntyped && (v.CanInt() && (v.Int() > maxExact || v.Int() < -maxExact) || v.CanUint() && v.Uint() > maxExact):
-		return errors.New("an integer above 2^53 in an interface is rounded")
-	case isUntyped && t == reflect.TypeFor[json.Number]():
-		return errors.New("a json.Number in an interface arrives as a float64")
+	case isUntyped && (v.CanInt() && (v.Int() > maxExact || v.Int() < -maxExact) || v.CanUint() && v.Uint() > maxExact),
+		isUntyped && t == reflect.TypeFor[json.Number]() && isRounded(json.Number(v.String())):
+		return errors.New("an integer above 2^53 in an interface is rounded; declare its type instead of any, or use a string")
 	case isUntyped && kind == reflect.Map && t.Key().Kind() != reflect.String:
-		return fmt.Errorf("a %s in an interface arrives with string keys", t)
+		return fmt.Errorf("a %s in an interface arrives with string keys; declare its type instead of any", t)
 	case kind == reflect.Struct && !hasEncodedField(t) && !v.IsZero():
-		return fmt.Errorf("a %s has no exported fields, and arrives empty", t)
+		return fmt.Errorf("a %s has no exported fields, and arrives empty; export them, or tag the field `json:\"-\"`", t)
 	case kind == reflect.String && !utf8.ValidString(v.String()):
-		return errors.New("the invalid UTF-8 in a string is replaced")
+		return errors.New("the invalid UTF-8 in a string is replaced; use []byte")
 	case kind == reflect.Interface && t.NumMethod() > 0 && !v.IsNil():
-		return fmt.Errorf("the interface %s cannot be decoded", t)
+		return fmt.Errorf("the interface %s cannot be decoded; declare a concrete type", t)
 	case kind == reflect.Interface, kind == reflect.Pointer:
 		return change(v.Elem(), isUntyped || kind == reflect.Interface, depth+1)
 	case kind == reflect.Slice, kind == reflect.Array:

@@ -26,13 +26,25 @@ func TestChangeNamesWhatWouldNotArrive(t *testing.T) {
 		"Extra: an integer above 2^53": {Extra: map[string]any{"id": []int64{1<<53 + 1}}},
 		"Extra: a time.Time":           {Extra: map[string]any{"at": time.Now()}},
 		"Extra: a jsoncheck.order":     {Extra: map[string]any{"other": &order{}}},
-		"Extra: a json.Number":         {Extra: map[string]any{"id": json.Number("9007199254740993")}},
+		"Extra: an integer above":      {Extra: map[string]any{"id": json.Number("9007199254740993")}},
 		"Extra: a map[int]bool":        {Extra: map[string]any{"set": map[int]bool{1: true}}},
 		"Hidden: a struct":             {Hidden: struct{ id int }{1}},
 		"Payment: the interface":       {Payment: time.Second},
 	} {
 		if got := fmt.Sprint(Change(value)); !strings.HasPrefix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestRoundingFindsOnlyIntegersThatAnInterfaceChanges(t *testing.T) {
+	for text, isRounded := range map[string]bool{
+		`{"Extra":{"ids":[1,-9007199254740993]}}`:                         true,
+		`{"Cents":9007199254740993,"Extra":{"n":9007199254740992}}`:       false,
+		`{"Extra":{"id":"9007199254740993","ratio":0.10000000000000001}}`: false,
+	} {
+		if err := Rounding[order]([]byte(text)); (err != nil) != isRounded {
+			t.Errorf("%s: %v", text, err)
 		}
 	}
 }

@@ -21,6 +21,27 @@ export function decodeJson(bytes: Uint8Array): unknown {
   return bytes.length === 0 ? undefined : JSON.parse(utf8.decode(bytes));
 }
 
+/** Encodes a value whose reader has no validator. Throws a TypeError that ends with `remedy` if it would arrive changed. */
+export function encodePlainJson(value: unknown, path: string, remedy: string): Uint8Array {
+  const bytes = encodeJson(value);
+  refuseChange(findChange(value, decodeJson(bytes), path), remedy);
+  return bytes;
+}
+
+/** Decodes a value that may come from another language. Throws a TypeError if a number would be rounded. */
+export function decodeExactJson(bytes: Uint8Array): unknown {
+  const value = decodeJson(bytes);
+  refuseChange(findRounding(bytes), "send it as a string");
+  return value;
+}
+
+/** Throws a TypeError if there is a change. */
+export function refuseChange(change: string | undefined, remedy: string): void {
+  if (change !== undefined) {
+    throw new TypeError(`${change}; ${remedy}`);
+  }
+}
+
 /**
  * Describes the first part of a value that JSON does not preserve, and that a validator has not restored in `arrived`. What a validator
  * does to plain data, such as adding defaults, is intended. `sent` must be a value that can be encoded.

@@ -51,6 +51,10 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 		cmd.UpdateJob.ExpectedVersion = version
 	case cmd.DeleteJob != nil:
 		cmd.DeleteJob.ExpectedVersion, cmd.DeleteJob.Hash = version, []byte{1}
+		if r.m.Meta().Level >= SafeDefaultsLevel && version != 0 { // the job's own incarnation, or the next
+			job, _ := FindOneShot(r.s, cmd.DeleteJob.Tenant, cmd.DeleteJob.JobId)
+			cmd.DeleteJob.Incarnation = job.ID.Incarnation + version - 1
+		}
 	case cmd.TriggerJob != nil:
 		cmd.TriggerJob.OverQuota = overQuota
 	case cmd.StartBackfill != nil:

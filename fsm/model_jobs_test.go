@@ -308,7 +308,12 @@ func (m *modelTest) delete(j *modelJob) {
 	hints, _ := LiveExecutionKeys(m.s, "t", j.id, MaxBatch)
 	missesLeases := m.level >= bound.RecoveryLevel && !InQuarantine(m.s) && m.oneIn(2)
 	hints = slices.DeleteFunc(hints, func(key []byte) bool { return missesLeases && key[0] == KindLeased })
-	m.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}})
+	remove := &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}
+	if m.level >= bound.SafeDefaultsLevel && m.oneIn(2) {
+		m.expect(NotFound, &storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Incarnation: j.inc + 1}})
+		remove.Incarnation = j.inc
+	}
+	m.must(&storagev1.Command{DeleteJob: remove})
 	m.deleted(j)
 	for _, e := range m.executionsIn("leased") {
 		if missesLeases && e.job == j {

@@ -279,7 +279,11 @@ func (w *crew) remove(j job) func(*node) *storagev1.Command {
 	key, hash := w.key()
 	return func(n *node) *storagev1.Command {
 		d := &storagev1.DeleteJob{Tenant: j.tenant, JobId: j.id, IdempotencyKey: key, Hash: hash}
-		d.Hints, _ = fsm.LiveExecutionKeys(n.rows(w.c.home(j)), j.tenant, j.id, fsm.MaxBatch)
+		rows := n.rows(w.c.home(j))
+		d.Hints, _ = fsm.LiveExecutionKeys(rows, j.tenant, j.id, fsm.MaxBatch)
+		// A one-shot job is deleted as by its handle. The id may belong to another job by the time that the command is applied.
+		found, _ := fsm.FindOneShot(rows, j.tenant, j.id)
+		d.Incarnation = found.ID.Incarnation
 		return &storagev1.Command{DeleteJob: d}
 	}
 }

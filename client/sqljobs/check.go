@@ -9,11 +9,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/client"
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// These limits hold for every server, whatever its settings. A test compares them with a real one.
+// These limits hold for every server, whatever its settings. The tests of all SDKs compare them with a real one, using
+// testdata/limits.json.
 const (
 	maxKeyBytes      = 128
 	maxLabelKeyBytes = 63
@@ -24,6 +26,9 @@ const (
 	maxSteps         = 100
 	maxPriority      = 9
 	maxAttempts      = 1000
+
+	day  = 24 * time.Hour
+	year = 365*day + 6*time.Hour
 )
 
 // The default and the largest value of a server's --max-payload-bytes.
@@ -37,50 +42,79 @@ const maxSequenceKeyBytes = 255
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9._:@+{}-]*$`)
 
-// checkJob finds the common mistakes in a job while its producer can still roll back.
-func checkJob(job client.Job) error {
-	isKeyed := job.UniqueKey != "" || job.DebounceKey != ""
-	switch {
-	case !job.CreateBefore.IsZero():
-		return errors.New("create_before cannot be used, because the relay sets it")
-	case job.Priority != nil && *job.Priority > maxPriority:
-		return fmt.Errorf("priority is %d; at most %d is allowed", *job.Priority, maxPriority)
-	case job.Retry.GetMaxAttempts() > maxAttempts:
-		return fmt.Errorf("retry.max_attempts is %d; at most %d is allowed", job.Retry.GetMaxAttempts(), maxAttempts)
-	case len(job.Labels) > maxPairs || len(job.Headers) > maxPairs:
-		return fmt.Errorf("labels and headers may each have at most %d entries", maxPairs)
-	case len(job.Steps) > maxSteps:
-		return errTooManySteps
-	case job.RunTimeout != 0 && len(job.Steps) == 0:
-		return errors.New("run_timeout is only for a job with steps")
-	case job.UniqueKey != "" && job.DebounceKey != "":
-		return errors.New("unique_key and debounce_key cannot be used together")
-	case isKeyed && (job.ID != "" || job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil):
-		return errors.New("unique_key and debounce_key are only for one-shot jobs without an id")
-	}
+// checkJob finds the reasons for which a server would refuse a job, while its producer can still roll back.
+func checkJob(job *carillonv1.JobSpec, maxPayload int) error {
 	return cmp.Or(
-		checkName("id", job.ID), checkName("tenant", job.Tenant), checkName("queue", job.Queue),
-		checkIdempotencyKey(job.IdempotencyKey),
-		checkSize("fairness_key", len(job.FairnessKey), maxKeyBytes), checkPairs("labels", job.Labels, maxLabelKeyBytes, maxLabelBytes),
-		checkSize("unique_key", len(job.UniqueKey), maxKeyBytes), checkSize("debounce_key", len(job.DebounceKey), maxKeyBytes),
-		checkDuration("lease", job.Lease, time.Second), checkDuration("attempt_timeout", job.AttemptTimeout, time.Second),
-		checkDuration("retention", job.Retention, time.Minute), checkDuration("run_timeout", job.RunTimeout, time.Second),
-		checkDuration("cleanup_timeout", job.CleanupTimeout, time.Second),
-		checkDuration("schedule.every.interval", job.Schedule.GetEvery().GetInterval().AsDuration(), time.Second),
+		checkPart(job, len(job.Payload), maxPayload), checkCombinations(job), checkSteps(job, maxPayload),
+		checkName("id", job.Id), checkName("tenant", job.Tenant), checkPairs("labels", job.Labels, maxLabelKeyBytes, maxLabelBytes),
+		checkText("fairness_key", job.FairnessKey, maxKeyBytes), checkText("sequence_key", job.SequenceKey, maxKeyBytes),
+		checkText("unique_key", job.UniqueKey, maxKeyBytes), checkText("debounce_key", job.DebounceKey, maxKeyBytes),
+		checkText("payload_ref", job.PayloadRef, 2<<10),
+		checkDuration("retention", job.Retention, time.Minute, year),
+		checkDuration("run_timeout", job.RunTimeout, time.Second, year),
+		checkDuration("cleanup_timeout", job.CleanupTimeout, time.Second, 30*day),
+		checkDuration("start_deadline", job.StartDeadline, time.Millisecond, year),
+		checkDuration("catch_up_window", job.CatchUpWindow, time.Millisecond, year),
+		checkDuration("debounce_max_wait", job.DebounceMaxWait, time.Second, year),
+		checkDuration("schedule.delay", job.Schedule.GetDelay(), 0, 100*year),
+		checkDuration("schedule.every.interval", job.Schedule.GetEvery().GetInterval(), time.Second, 100*year),
 	)
 }
 
-// checkPayloads checks the payloads of a job and its steps, and returns the size of the largest.
-func checkPayloads(spec *carillonv1.JobSpec, limit int) (largest int, err error) {
-	largest = len(spec.Payload)
-	total := largest
-	err = checkSize("payload", largest, limit)
-	for i, step := range spec.Steps {
-		size := len(step.GetPayload()) + len(step.GetPayloadText()) + len(step.GetPayloadJson())
-		largest, total = max(largest, size), total+size
-		err = cmp.Or(err, checkSize(fmt.Sprintf("steps[%d].payload", i), size, limit))
+func checkCombinations(job *carillonv1.JobSpec) error {
+	isRecurring := job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil
+	isKeyed := job.UniqueKey != "" || job.DebounceKey != ""
+	switch {
+	case job.UniqueKey != "" && job.DebounceKey != "":
+		return errors.New("unique_key and debounce_key cannot be used together")
+	case isKeyed && (job.Id != "" || job.TagId || isRecurring):
+		return errors.New("unique_key and debounce_key are only for one-shot jobs without an id or tag_id")
+	case job.SequenceKey != "" && (isKeyed || job.TagId || isRecurring):
+		return errors.New("sequence_key is only for one-shot jobs without unique_key, debounce_key or tag_id")
+	case job.DebounceMaxWait != nil && job.DebounceKey == "":
+		return errors.New("debounce_max_wait needs a debounce_key")
+	case job.SequenceOnFailure != 0 && job.SequenceKey == "":
+		return errors.New("sequence_on_failure needs a sequence_key")
+	case job.TagId && job.FairnessKey == "":
+		return errors.New("tag_id needs a fairness_key")
+	case job.RunTimeout != nil && len(job.Steps) == 0:
+		return errors.New("run_timeout is only for a job with steps")
+	case job.Overlap != 0 && !isRecurring:
+		return errors.New("overlap is only for recurring jobs")
+	case job.PayloadRef != "" && len(job.Payload) > 0:
+		return errors.New("payload_ref cannot be combined with a payload")
 	}
-	return largest, cmp.Or(err, checkSize("payload, with those of the steps,", total, largestMaxPayload))
+	return nil
+}
+
+// part is a job or a step.
+type part interface {
+	GetQueue() string
+	GetPriority() uint32
+	GetHeaders() map[string]string
+	GetRetry() *carillonv1.RetryPolicy
+	GetLease() *durationpb.Duration
+	GetAttemptTimeout() *durationpb.Duration
+}
+
+func checkPart(p part, payloadBytes, maxPayload int) error {
+	if payloadBytes > maxPayload {
+		return fmt.Errorf("payload has %d bytes; at most %d are allowed; store the data elsewhere and pass its id, "+
+			"or pass the server's --max-payload-bytes to WithMaxPayloadBytes", payloadBytes, maxPayload)
+	}
+	retry := p.GetRetry()
+	return cmp.Or(
+		checkName("queue", p.GetQueue()), checkHeaders(p.GetHeaders()), checkNumber("priority", p.GetPriority(), 0, maxPriority),
+		checkDuration("lease", p.GetLease(), time.Second, day),
+		checkDuration("attempt_timeout", p.GetAttemptTimeout(), time.Second, 30*day),
+		checkNumber("retry.max_attempts", retry.GetMaxAttempts(), 1, maxAttempts),
+		checkNumber("retry.max_lost", retry.GetMaxLost(), 1, 20),
+		checkNumber("retry.factor_thousandths", retry.GetFactorThousandths(), 1000, 10_000),
+		checkNumber("retry.jitter_thousandths", retry.GetJitterThousandths(), 0, 1000),
+		checkDuration("retry.first_delay", retry.GetFirstDelay(), 0, day),
+		checkDuration("retry.max_delay", retry.GetMaxDelay(), 0, 7*day),
+		checkDuration("retry.max_elapsed", retry.GetMaxElapsed(), time.Second, year),
+	)
 }
 
 func checkHeaders(headers map[string]string) error {
@@ -92,12 +126,25 @@ func checkHeaders(headers map[string]string) error {
 }
 
 func checkPairs(field string, pairs map[string]string, maxKey, maxValue int) error {
+	if len(pairs) > maxPairs {
+		return fmt.Errorf("%s may have at most %d entries", field, maxPairs)
+	}
 	for key, value := range pairs {
-		if len(key) > maxKey || len(value) > maxValue {
-			return fmt.Errorf("%s[%.140q] is too long; a key may have %d bytes, and a value %d", field, key, maxKey, maxValue)
+		if key == "" || field == "labels" && strings.Contains(key, "=") {
+			return fmt.Errorf("%s cannot have the key %.140q", field, key)
+		}
+		if err := cmp.Or(checkText("has a key that", key, maxKey), checkText("has a value that", value, maxValue)); err != nil {
+			return fmt.Errorf("%s[%.140q] %w", field, key, err)
 		}
 	}
 	return nil
+}
+
+func checkText(field, text string, limit int) error {
+	if !utf8.ValidString(text) || strings.ContainsRune(text, 0) {
+		return fmt.Errorf("%s must be valid UTF-8 without NUL characters", field)
+	}
+	return checkSize(field, len(text), limit)
 }
 
 func checkName(field, name string) error {
@@ -114,24 +161,11 @@ func checkIdempotencyKey(key string) error {
 	return nil
 }
 
-// checkSequence checks a job's own sequence key. rowKey is the argument of EnqueueInSequence, or empty.
-func checkSequence(job client.Job, rowKey string) error {
-	switch {
-	case job.SequenceKey == "":
-		return nil
-	case rowKey != "" && rowKey != job.SequenceKey:
-		return errors.New("the job's sequence_key differs from the key of EnqueueInSequence; use Enqueue, which orders rows by the job's key")
-	case job.UniqueKey != "" || job.DebounceKey != "" || job.TagID || job.Schedule.GetEvery() != nil || job.Schedule.GetCron() != nil:
-		return errors.New("sequence_key is only for one-shot jobs without unique_key, debounce_key or tag_id")
-	}
-	return cmp.Or(checkSize("sequence_key", len(job.SequenceKey), maxKeyBytes), checkSequenceKey(job.SequenceKey))
-}
-
 func checkSequenceKey(key string) error {
-	if key == "" || !utf8.ValidString(key) || strings.ContainsRune(key, 0) {
-		return errors.New("sequence_key must be valid UTF-8 without NUL characters, and not empty")
+	if key == "" {
+		return errors.New("sequence_key must be at least one byte long")
 	}
-	return checkSize("sequence_key", len(key), maxSequenceKeyBytes)
+	return checkText("sequence_key", key, maxSequenceKeyBytes)
 }
 
 func checkSize(field string, size, limit int) error {
@@ -141,10 +175,17 @@ func checkSize(field string, size, limit int) error {
 	return nil
 }
 
-// checkDuration accepts 0, which selects the default.
-func checkDuration(field string, d, least time.Duration) error {
-	if d != 0 && d < least {
-		return fmt.Errorf("%s is %s; it must be at least %s", field, d, least)
+// checkNumber accepts 0, which selects the default.
+func checkNumber(field string, n, least, most uint32) error {
+	if n != 0 && (n < least || n > most) {
+		return fmt.Errorf("%s is %d; it must be %d to %d", field, n, least, most)
+	}
+	return nil
+}
+
+func checkDuration(field string, given *durationpb.Duration, least, most time.Duration) error {
+	if d := given.AsDuration(); given != nil && (d < least || d > most) {
+		return fmt.Errorf("%s is %s; it must be %s to %s", field, d, least, most)
 	}
 	return nil
 }

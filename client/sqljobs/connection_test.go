@@ -122,3 +122,15 @@ func TestTextArrivesUnchangedFromDatabasesInOtherEncodings(t *testing.T) {
 		})
 	}
 }
+
+func TestARelayCommitsItsKeysDurablyEvenIfTheDatabaseDoesNotByDefault(t *testing.T) {
+	onDatabases(t, []sqljobs.Dialect{sqljobs.PostgreSQL}, func(f *fixture) {
+		f.exec("ALTER DATABASE %s SET synchronous_commit = off", path.Base(f.url))
+		f.exec("ALTER TABLE carillon_outbox ADD CHECK (claim IS NULL OR current_setting('synchronous_commit') = 'on')")
+		f.db = f.connect(f.url)
+		f.enqueue(named("durable"))
+		f.relay()
+		f.awaitEmpty()
+		f.expectJobs("durable")
+	})
+}

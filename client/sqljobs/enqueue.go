@@ -5,14 +5,15 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 	"fmt"
-	"runtime"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
+	"github.com/carillon-scheduler/carillon/client/internal/journal"
 )
 
 // One INSERT, and one batch of the relay, has at most this many rows and bytes of JSON.
@@ -24,12 +25,13 @@ const (
 // Enqueue inserts a job into the outbox as part of tx. If tx commits, a [Relay] creates the job; a delay in its schedule counts from
 // then. The job's idempotency key and the trace context of ctx are stored with it.
 //
-// If tx is a pool or a connection, the row commits by itself. That logs a warning, or fails with [Jobs.Strict].
+// It fails with [client.ErrInvalid] if tx is a pool or a connection, on which the row would commit by itself. In the function of a
+// durable step, the transaction must end before the function returns.
 //
 // Jobs with the same tenant, queue and SequenceKey are created in the order of their rows, and therefore run in that order.
 //
-// A job with a malformed name or key, or a size or number that no server accepts, fails with [client.ErrInvalid] and leaves tx
-// usable; see also [Jobs.WithMaxPayloadBytes]. The server makes the remaining checks, and the relay parks a row that fails them.
+// A job that exceeds the server's limits, or whose options or steps contradict each other, fails with [client.ErrInvalid] and leaves
+// tx usable; see also [Jobs.WithMaxPayloadBytes]. The relay parks a row that the server refuses for another reason.
 func (j *Jobs) Enqueue(ctx context.Context, tx Execer, job client.Job) error {
 	return j.enqueue(ctx, tx, "", []client.Job{job})
 }
@@ -61,9 +63,11 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 			return fmt.Errorf("enqueue jobs[%d]: %w: %w", i, client.ErrInvalid, err)
 		}
 	}
-	if err := j.checkTransaction(ctx, tx); err != nil {
-		return err
+	if !isTransaction(tx) {
+		return fmt.Errorf("enqueue: %w: outside a transaction, the job would commit separately from your data; "+
+			"pass a transaction instead of a pool or connection, or create the job with Client.Create", client.ErrInvalid)
 	}
+	requireEndWithStep(ctx, tx)
 	for next := 0; next < len(jobs); {
 		var args []any
 		rows := 0
@@ -79,25 +83,28 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 	return nil
 }
 
-// checkTransaction refuses a pool or a connection, or warns once for each place in the program that passes one.
-func (j *Jobs) checkTransaction(ctx context.Context, tx Execer) error {
-	if isTransaction(tx) {
-		return nil
+// requireEndWithStep fails the running durable step, if there is one, unless tx has ended when the step's function returns. Otherwise
+// the step would stay recorded although a rollback removes its job.
+//
+// It checks only types with a Commit method. They refuse statements after their end, whereas a connection may have been reused by then.
+func requireEndWithStep(ctx context.Context, tx Execer) {
+	step := journal.Running(ctx)
+	if step == nil {
+		return
 	}
-	const problem = "outside a transaction, the job commits separately from your data; pass a transaction instead of a pool or connection"
-	if j.isStrict {
-		return fmt.Errorf("enqueue: %w: %s", client.ErrInvalid, problem)
+	var own any = tx
+	if wrapper, ok := tx.(interface{ Unwrap() any }); ok {
+		own = wrapper.Unwrap()
 	}
-	j.warnOnce(ctx, problem)
-	return nil
-}
-
-// warnOnce logs a warning once for each place in the program that causes it.
-func (j *Jobs) warnOnce(ctx context.Context, problem string, args ...any) {
-	var stack [5]uintptr // deep enough to reach the caller of package pgxjobs
-	runtime.Callers(2, stack[:])
-	if _, hasWarned := j.warned.LoadOrStore(stack, nil); !hasWarned {
-		client.Logger(ctx).Warn("enqueue: "+problem, args...)
+	switch own.(type) {
+	case driver.Tx, interface{ Commit(context.Context) error }:
+		step.CheckBeforeRecording(func() error {
+			if _, err := tx.ExecContext(context.WithoutCancel(ctx), "SELECT 1"); err != nil {
+				return nil
+			}
+			return fmt.Errorf("its function has enqueued a job in an open transaction (%T), whose rollback would not undo the recorded step; "+
+				"begin and commit the transaction inside the function", own)
+		})
 	}
 }
 
@@ -117,13 +124,15 @@ func isTransaction(tx Execer) bool {
 // encodeJob checks a job and returns the value of its job column.
 func (j *Jobs) encodeJob(ctx context.Context, job client.Job, sequenceKey string) (string, error) {
 	spec := jobtrace.With(ctx, job.Spec())
-	largest, err := checkPayloads(spec, cmp.Or(j.maxPayload, largestMaxPayload))
-	if err := cmp.Or(err, checkJob(job), checkSequence(job, sequenceKey), checkHeaders(spec.Headers)); err != nil {
+	if !job.CreateBefore.IsZero() {
+		return "", errors.New("create_before cannot be used, because the relay sets it")
+	}
+	if err := cmp.Or(checkJob(spec, j.maxPayload), checkIdempotencyKey(job.IdempotencyKey)); err != nil {
 		return "", err
 	}
-	if j.maxPayload == 0 && largest > defaultMaxPayload {
-		j.warnOnce(ctx, "the row is parked if the server has the default payload limit of 256 KiB; "+
-			"pass its --max-payload-bytes to WithMaxPayloadBytes", "bytes", largest)
+	if sequenceKey != "" && job.SequenceKey != "" && sequenceKey != job.SequenceKey {
+		return "", errors.New("the job's sequence_key differs from the key of EnqueueInSequence; " +
+			"use Enqueue, which orders rows by the job's key")
 	}
 	text, err := protojson.Marshal(spec)
 	if err != nil {

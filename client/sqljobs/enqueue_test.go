@@ -1,13 +1,16 @@
 package sqljobs_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/sqljobs"
@@ -20,7 +23,8 @@ func TestAJobKeepsItsFieldsKeyAndTraceAndItsDelayCountsFromAcceptance(t *testing
 		job := named("naïve 🔔 ' ?")
 		job.Payload, job.IdempotencyKey, job.Schedule = []byte{0, 0xff}, "order-42", client.After(time.Hour)
 		for range 2 {
-			f.must(f.jobs.Enqueue(trace.ContextWithSpanContext(f.Context(), span), f.db, job))
+			tx := f.begin()
+			f.must(errors.Join(f.jobs.Enqueue(trace.ContextWithSpanContext(f.Context(), span), tx, job), tx.Commit()))
 		}
 		f.server().Advance(72 * time.Hour)
 		f.relay()
@@ -51,17 +55,37 @@ func headersOf(size int) map[string]string {
 	return map[string]string{"a": value, "b": value, "c": value, "d": strings.Repeat("x", size-3*4096-1)}
 }
 
-func TestAPayloadAboveTheDefaultLimitWarnsUnlessTheLimitIsKnown(t *testing.T) {
+func TestAPayloadAboveTheDefaultLimitIsRefusedUnlessTheLimitIsRaised(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		ctx, tx, large := f.Context(), f.begin(), client.Job{Payload: make([]byte, 256<<10+1)}
-		f.must(f.jobs.Enqueue(ctx, tx, client.Job{Payload: large.Payload[1:]}))
-		f.must(f.jobs.WithMaxPayloadBytes(1<<20).Enqueue(ctx, tx, large))
-		for range 2 {
-			f.must(f.jobs.Enqueue(ctx, tx, large))
+		if err := f.jobs.Enqueue(ctx, tx, large); !errors.Is(err, client.ErrInvalid) || !strings.Contains(err.Error(), "WithMaxPayloadBytes") {
+			f.Errorf("Enqueue returned %v", err)
 		}
-		f.must(tx.Rollback())
-		if n := f.log.count("WithMaxPayloadBytes"); n != 1 {
-			f.Errorf("got %d warnings, want 1", n)
+		f.must(errors.Join(f.jobs.WithMaxPayloadBytes(1<<20).Enqueue(ctx, tx, large), tx.Commit()))
+		if rows := f.count("carillon_outbox"); rows != 1 {
+			f.Errorf("there are %d rows, want 1", rows)
+		}
+	})
+}
+
+// The tests of the other SDKs read the same file. A case has the field that an error names, a valid job, and a similar invalid one.
+func TestEnqueueAgreesWithTheServerOnOptionsAndSteps(t *testing.T) {
+	onDatabases(t, []sqljobs.Dialect{sqljobs.SQLite}, func(f *fixture) {
+		text, err := os.ReadFile("testdata/limits.json")
+		f.must(err)
+		var cases [][3]json.RawMessage
+		f.must(json.Unmarshal(text, &cases))
+		for _, c := range cases {
+			for i, want := range []error{nil, client.ErrInvalid} {
+				job := new(client.JobSpec)
+				f.must(protojson.Unmarshal(c[i+1], job))
+				err := sqljobs.CheckJob(job, 256<<10)
+				_, serverErr := f.server().Client().CreateJob(f.Context(), job)
+				namesField := err != nil && strings.Contains(err.Error(), strings.Trim(string(c[0]), `"`))
+				if !errors.Is(serverErr, want) || want == nil && err != nil || want != nil && !namesField {
+					f.Errorf("%s: the check returned %v and the server %v, want %v", c[i+1], err, serverErr, want)
+				}
+			}
 		}
 	})
 }
@@ -69,6 +93,8 @@ func TestAPayloadAboveTheDefaultLimitWarnsUnlessTheLimitIsKnown(t *testing.T) {
 func TestEnqueueAgreesWithTheServerAtEachLimit(t *testing.T) {
 	text := func(n int) string { return strings.Repeat("x", n) }
 	onEachDatabase(t, func(f *fixture) {
+		tx := f.begin()
+		defer tx.Rollback()
 		for field, jobs := range map[string][2]client.Job{
 			"id":               {{ID: text(128)}, {ID: text(129)}},
 			"queue":            {{Queue: "aZ0._:@+{}-"}, {Queue: "a b"}},
@@ -98,7 +124,7 @@ func TestEnqueueAgreesWithTheServerAtEachLimit(t *testing.T) {
 		} {
 			for i, want := range []error{nil, client.ErrInvalid} {
 				_, serverErr := f.server().Client().Create(f.Context(), jobs[i])
-				err := f.jobs.WithMaxPayloadBytes(256<<10).Enqueue(f.Context(), f.db, jobs[i])
+				err := f.jobs.Enqueue(f.Context(), tx, jobs[i])
 				if !errors.Is(serverErr, want) || !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), field) {
 					f.Errorf("%s: Enqueue returned %v and the server %v, want %v", field, err, serverErr, want)
 				}
@@ -110,13 +136,14 @@ func TestEnqueueAgreesWithTheServerAtEachLimit(t *testing.T) {
 func TestAnInvalidJobInsertsNothingAndLeavesTheTransactionUsable(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		ctx, tx := f.Context(), f.begin()
+		f.jobs = f.jobs.WithMaxPayloadBytes(1 << 20)
 		steps := []client.Step{{Name: "a", Payload: []byte("abc")}}
 		for want, err := range map[string]error{
 			"jobs[1]":                   f.jobs.EnqueueBatch(ctx, tx, []client.Job{{}, {Queue: "a b"}}),
 			"payload has 1048577":       f.jobs.Enqueue(ctx, tx, client.Job{Payload: make([]byte, 1<<20+1)}),
 			"steps[0].payload has 3":    f.jobs.WithMaxPayloadBytes(2).Enqueue(ctx, tx, client.Job{Steps: steps}),
 			"of the steps, has 1048577": f.jobs.Enqueue(ctx, tx, client.Job{Payload: make([]byte, 1<<20-2), Steps: steps}),
-			"job has":                   f.jobs.Enqueue(ctx, tx, client.Job{PayloadRef: strings.Repeat("x", 4<<20)}),
+			"payload_ref has":           f.jobs.Enqueue(ctx, tx, client.Job{PayloadRef: strings.Repeat("x", 4<<20)}),
 			"create_before":             f.jobs.Enqueue(ctx, tx, client.Job{CreateBefore: time.Now()}),
 			"sequence_key differs":      f.jobs.EnqueueInSequence(ctx, tx, "a", client.Job{SequenceKey: "b"}),
 			"sequence_key has 256":      f.jobs.EnqueueInSequence(ctx, tx, strings.Repeat("x", 256), client.Job{}),

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -124,7 +125,14 @@ func numbered(prefix string, n int) (jobs []client.Job, names []string) {
 
 func (f *fixture) enqueue(jobs ...client.Job) {
 	f.Helper()
-	f.must(f.jobs.EnqueueBatch(f.Context(), f.db, jobs))
+	tx := f.begin()
+	f.must(errors.Join(f.jobs.EnqueueBatch(f.Context(), tx, jobs), tx.Commit()))
+}
+
+func (f *fixture) enqueueInSequence(key string, jobs ...client.Job) {
+	f.Helper()
+	tx := f.begin()
+	f.must(errors.Join(f.jobs.EnqueueInSequence(f.Context(), tx, key, jobs...), tx.Commit()))
 }
 
 // insert adds a row as a program without this package would.

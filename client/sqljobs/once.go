@@ -18,8 +18,8 @@ import (
 // If f returns an error or panics, the transaction is rolled back and the next attempt calls f again. A result larger than
 // [client.MaxResult] is rolled back with a non-retryable error. The function's effects outside the transaction may be repeated.
 //
-// An execution has one record in each database, so a second call after a successful one does not call its function. It logs a warning,
-// or fails with [Jobs.Strict]. Use [Jobs.OnceKey] for several effects. With the context that durable.Run gives its function, the record
+// An execution has one record in each database, so a second call after a successful one fails with a non-retryable error. A call that
+// has failed may be repeated. Use [Jobs.OnceKey] for several effects. With the context that durable.Run gives its function, the record
 // belongs to that step instead, so each durable step can call Once.
 //
 // The function must not end the transaction itself. On PostgreSQL and SQLite, statements after a rollback commit by themselves, so
@@ -37,7 +37,7 @@ func (j *Jobs) OnceKey(ctx context.Context, db *sql.DB, e *client.Execution, key
 // runOnce turns MySQL's autocommit off meanwhile. A deadlock ends the transaction there, and if f ignored the error, each of its later
 // statements would otherwise commit by itself.
 func (j *Jobs) runOnce(ctx context.Context, db *sql.DB, r once.Record, f func(*sql.Tx) ([]byte, error)) ([]byte, error) {
-	records := once.Table[*sql.Tx]{Driver: sqlDriver{db}, SQL: j.sql, IsStrict: j.isStrict}
+	records := once.Table[*sql.Tx]{Driver: sqlDriver{db}, SQL: j.sql}
 	if j.sql != dialect.MySQL {
 		return records.Run(ctx, r, f)
 	}

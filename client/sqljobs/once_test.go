@@ -77,7 +77,7 @@ func TestAFailureOrPanicRollsBackAndTheNextAttemptRuns(t *testing.T) {
 			_, _ = f.jobs.Once(f.Context(), f.db, e, func(tx *sql.Tx) ([]byte, error) { panic(fmt.Sprint(effect(tx))) })
 		}()
 		f.expectEffects(0)
-		for range 2 {
+		for _, e := range []*client.Execution{e, {ID: e.ID}} {
 			if result, err := f.jobs.Once(f.Context(), f.db, e, effect); len(result) > 0 || err != nil {
 				f.Errorf("Once returned %q, %v", result, err)
 			}

@@ -338,7 +338,7 @@ func TestRetriesAreNotStarvedByNewRows(t *testing.T) {
 func TestASequenceIsCreatedInOrderByConcurrentRelays(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		jobs, names := numbered("step", 30)
-		f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "account", jobs...))
+		f.enqueueInSequence("account", jobs...)
 		var created atomic.Int64
 		for range 3 {
 			f.relay(client.WithTransport(interceptor(func(jobs int, forward func() (*http.Response, error)) (*http.Response, error) {
@@ -361,9 +361,9 @@ func TestAParkedRowHoldsBackOnlyItsOwnSequence(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		f.exec("INSERT INTO carillon_outbox (job, sequence_key) VALUES ('oops', 'long'), ('oops', 'short')")
 		followers, _ := numbered("follower", 1100)
-		f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "long", followers...))
-		f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "short", named("last")))
-		f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "LONG", named("other case")))
+		f.enqueueInSequence("long", followers...)
+		f.enqueueInSequence("short", named("last"))
+		f.enqueueInSequence("LONG", named("other case"))
 		f.exec(`INSERT INTO carillon_outbox (job, sequence_key) VALUES ('oops', ''), ('{"labels":{"test-name":"empty key"}}', '')`)
 		f.relay()
 		f.await("all rows have been seen", func() bool { return f.count("carillon_outbox WHERE state = 'pending'") == 0 })
@@ -381,7 +381,7 @@ func TestAParkedRowHoldsBackOnlyItsOwnSequence(t *testing.T) {
 func TestASequenceProceedsAfterItsHeadIsDeletedByHand(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		f.exec("INSERT INTO carillon_outbox (job, sequence_key) VALUES ('oops', 'a')")
-		f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "a", named("next")))
+		f.enqueueInSequence("a", named("next"))
 		_, stop := f.relay()
 		f.await("the head is parked", func() bool { return len(f.rows(sqljobs.Parked)) == 1 })
 		stop()

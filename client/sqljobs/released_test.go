@@ -144,7 +144,7 @@ func (f *fixture) fillOutbox() {
 	f.server().Advance(24 * time.Hour)
 	parked := named("parked")
 	parked.Schedule = client.Cron("", "61 * * * *")
-	f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "größe", parked, named("waiting")))
+	f.enqueueInSequence("größe", parked, named("waiting"))
 	relayUntil(3, "state <> 'pending'")
 	f.enqueue(named("postponed"))
 	relayUntil(1, isPostponed, failing)

@@ -38,7 +38,7 @@ func TestJobsWithASequenceKeyRunInTheOrderOfTheirRows(t *testing.T) {
 			jobs[i].SequenceKey, jobs[i].Priority = "account", new(uint32(i%10))
 		}
 		f.enqueue(jobs[:10]...)
-		f.must(f.jobs.EnqueueInSequence(f.Context(), f.db, "account", jobs[10:]...))
+		f.enqueueInSequence("account", jobs[10:]...)
 		for range 3 {
 			f.relay()
 		}

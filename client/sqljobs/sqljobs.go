@@ -14,7 +14,6 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/carillon-scheduler/carillon/client/sqljobs/internal/dialect"
 )
@@ -35,18 +34,18 @@ var dialects = map[Dialect]*dialect.SQL{PostgreSQL: dialect.PostgreSQL, MySQL: d
 func (d Dialect) IsValid() bool { return dialects[d] != nil }
 
 // Execer runs a statement. [*sql.Tx] and [*sql.DB] implement it, as do the wrappers of most libraries.
+//
+// A transaction that was begun with a BEGIN statement is invisible on a [*sql.Conn]. To enqueue in one, wrap the connection in a type
+// that has the method InTransaction() bool.
 type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
 // Jobs works with the tables carillon_outbox and carillon_once in one kind of database. It holds no connection.
 type Jobs struct {
-	sql      *dialect.SQL
-	isStrict bool
-	// maxPayload is the server's limit, or 0 if it is unknown.
+	sql *dialect.SQL
+	// maxPayload is the server's limit.
 	maxPayload int
-	// warned has the warnings that have been logged, with their call stacks.
-	warned *sync.Map
 }
 
 // New returns the Jobs for a kind of database. It panics if d is not valid.
@@ -54,21 +53,11 @@ func New(d Dialect) *Jobs {
 	if !d.IsValid() {
 		panic(fmt.Sprintf("sqljobs: unknown dialect %q", d))
 	}
-	return &Jobs{sql: dialects[d], warned: new(sync.Map)}
+	return &Jobs{sql: dialects[d], maxPayload: defaultMaxPayload}
 }
 
-// Strict returns a copy of j that refuses two mistakes about which j only warns. Enqueueing on a pool or a connection, instead of a
-// transaction, fails with client.ErrInvalid. A second [Jobs.Once] in one attempt fails with a non-retryable error.
-func (j *Jobs) Strict() *Jobs {
-	strict := *j
-	strict.isStrict = true
-	return &strict
-}
-
-// WithMaxPayloadBytes returns a copy of j that refuses larger payloads with client.ErrInvalid. Pass the server's --max-payload-bytes,
-// so that such a job fails before the commit, instead of being parked after it. It panics unless n is 1 to 1,048,576.
-//
-// Without it, a payload above 1 MiB, which no server accepts, is refused, and one above the default of 256 KiB logs a warning.
+// WithMaxPayloadBytes returns a copy of j for a server whose --max-payload-bytes is n instead of the default of 256 KiB. A larger
+// payload fails with client.ErrInvalid. It panics unless n is 1 to 1,048,576.
 func (j *Jobs) WithMaxPayloadBytes(n int) *Jobs {
 	if n < 1 || n > largestMaxPayload {
 		panic(fmt.Sprintf("sqljobs: the payload limit is %d bytes; 1 to %d are allowed", n, largestMaxPayload))

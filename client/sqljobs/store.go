@@ -22,7 +22,7 @@ type Adapter[Tx any] interface {
 	QueryRow(ctx context.Context, tx Tx, query string, args []any, dest ...any) error
 }
 
-// Store enqueues jobs and applies effects once in transactions of any type. It is always strict; see [Jobs.Strict].
+// Store enqueues jobs and applies effects once in transactions of any type.
 type Store[Tx any] struct {
 	jobs    *Jobs
 	adapter Adapter[Tx]
@@ -31,11 +31,11 @@ type Store[Tx any] struct {
 
 // NewStore returns the Store for the adapter's database. It panics if d is not valid.
 func NewStore[Tx any](d Dialect, adapter Adapter[Tx]) *Store[Tx] {
-	jobs := New(d).Strict()
-	return &Store[Tx]{jobs, adapter, once.Table[Tx]{Driver: adapter, SQL: jobs.sql, IsStrict: true}}
+	jobs := New(d)
+	return &Store[Tx]{jobs, adapter, once.Table[Tx]{Driver: adapter, SQL: jobs.sql}}
 }
 
-// WithMaxPayloadBytes returns a copy of s that refuses larger payloads; see [Jobs.WithMaxPayloadBytes].
+// WithMaxPayloadBytes returns a copy of s with another payload limit; see [Jobs.WithMaxPayloadBytes].
 func (s *Store[Tx]) WithMaxPayloadBytes(n int) *Store[Tx] {
 	return &Store[Tx]{s.jobs.WithMaxPayloadBytes(n), s.adapter, s.records}
 }
@@ -68,6 +68,8 @@ type adapted[Tx any] struct {
 }
 
 func (a adapted[Tx]) InTransaction() bool { return a.adapter.InTransaction(a.tx) }
+
+func (a adapted[Tx]) Unwrap() any { return a.tx }
 
 func (a adapted[Tx]) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	n, err := a.adapter.Exec(ctx, a.tx, query, args)

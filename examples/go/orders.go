@@ -13,7 +13,7 @@ type order struct {
 	Cents int32  `json:"cents"`
 }
 
-var jobs = sqljobs.New(sqljobs.PostgreSQL).Strict() // or MySQL, SQLite
+var jobs = sqljobs.New(sqljobs.PostgreSQL) // or MySQL, SQLite
 
 func placeOrder(ctx context.Context, db *sql.DB, o order) error {
 	job, err := invoice.Job(o, client.Job{Retry: retry})

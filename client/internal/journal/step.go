@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -81,13 +82,14 @@ func (c *Call) callOnce(step Step) error {
 	}
 
 	began := time.Now()
-	timedOut, err := c.invoke(step, policy)
+	invocation := &Invocation{Call: c}
+	timedOut, err := c.invoke(invocation, step, policy)
 	runTime := durationpb.New(time.Since(began))
 	item := &carillonv1.RecordJournalItem{HadRoom: true}
 	switch {
 	case err == nil:
 		result, err := step.Encode()
-		if err != nil {
+		if err := cmp.Or(err, invocation.check()); err != nil {
 			return c.FailPermanently(err)
 		}
 		item.Entry = &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: result, Policy: policy, RunTime: runTime}}
@@ -159,8 +161,8 @@ func (c *Call) reserveRoom() error {
 }
 
 // invoke calls the function. With a policy, it applies the timeout and treats a panic as an error.
-func (c *Call) invoke(step Step, policy *carillonv1.StepPolicy) (timedOut bool, err error) {
-	ctx := context.WithValue(c.ctx, runningKey{}, &Invocation{c})
+func (c *Call) invoke(invocation *Invocation, step Step, policy *carillonv1.StepPolicy) (timedOut bool, err error) {
+	ctx := context.WithValue(c.ctx, runningKey{}, invocation)
 	outer := c.goroutine.call
 	c.goroutine.call = c
 	defer func() { c.goroutine.call = outer }()
@@ -209,17 +211,6 @@ func (a *Attempt) FailedStep(err error) string {
 		}
 	}
 	return cause.Step
-}
-
-type runningKey struct{}
-
-// Invocation is one run of a step's function. A step with a policy can have several in one attempt.
-type Invocation struct{ *Call }
-
-// Running returns the invocation that ctx belongs to, or nil.
-func Running(ctx context.Context) *Invocation {
-	invocation, _ := ctx.Value(runningKey{}).(*Invocation)
-	return invocation
 }
 
 // Key returns the idempotency key of the call's function. Users store it and all SDKs derive it alike, so it must not change.

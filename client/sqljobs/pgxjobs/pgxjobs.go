@@ -32,7 +32,7 @@ type DB interface {
 	QueryRow(ctx context.Context, query string, args ...any) pgx.Row
 }
 
-// NewStore returns the strict form of this package's functions: it refuses a second Once in one attempt, about which [Once] only warns.
+// NewStore returns a Store for db. Unlike this package's functions, it can be given another payload limit.
 func NewStore(db DB) *sqljobs.Store[pgx.Tx] { return sqljobs.NewStore(sqljobs.PostgreSQL, adapter{db}) }
 
 // CreateTables creates both tables, unless they exist.
@@ -78,7 +78,10 @@ func (e execer) ExecContext(ctx context.Context, query string, args ...any) (sql
 	return driver.RowsAffected(tag.RowsAffected()), err
 }
 
-// InTransaction tells package sqljobs whether to warn.
+// Unwrap lets package sqljobs recognize a transaction.
+func (e execer) Unwrap() any { return e.pgx }
+
+// InTransaction tells package sqljobs whether a row would commit with the caller's data.
 func (e execer) InTransaction() bool {
 	const idle = 'I'
 	switch db := e.pgx.(type) {

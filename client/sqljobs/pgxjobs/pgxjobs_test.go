@@ -4,8 +4,6 @@ package pgxjobs_test
 
 import (
 	"errors"
-	"log"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -104,8 +102,9 @@ func TestEffectsCommitOnceUntilTheyArePruned(t *testing.T) {
 		t.Error("an aborted transaction was reported as committed")
 	}
 	var racing sync.WaitGroup
-	for range 4 {
+	for delivery := range 4 {
 		racing.Go(func() {
+			e := &client.Execution{ID: e.ID, FencingNumber: uint64(delivery)}
 			byID, idErr := pgxjobs.Once(ctx, pool, e, effect)
 			byKey, keyErr := pgxjobs.OnceKey(ctx, pool, e, "refund/42", effect)
 			if string(byID) != "done" || string(byKey) != "done" {
@@ -123,43 +122,38 @@ func TestEffectsCommitOnceUntilTheyArePruned(t *testing.T) {
 	}
 }
 
-func TestEnqueueWarnsOnlyOutsideATransaction(t *testing.T) {
+func TestEnqueueFailsOnlyOutsideATransaction(t *testing.T) {
 	ctx, pool := t.Context(), newPool(t)
-	var logged strings.Builder
-	defer log.SetOutput(log.Writer())
-	log.SetOutput(&logged)
 	conn, err := pool.Acquire(ctx)
 	must(t, err)
 	defer conn.Release()
 	must(t, pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		return errors.Join(pgxjobs.Enqueue(ctx, tx, client.Job{}), pgxjobs.Enqueue(ctx, conn, client.Job{}), pgxjobs.Enqueue(ctx, conn.Conn(), client.Job{}))
 	}))
-	if logged.Len() > 0 {
-		t.Errorf("inside a transaction: %s", &logged)
+	for _, db := range []pgxjobs.Execer{pool, conn, conn.Conn()} {
+		if err := pgxjobs.Enqueue(ctx, db, client.Job{}); !errors.Is(err, client.ErrInvalid) {
+			t.Errorf("%T: Enqueue returned %v", db, err)
+		}
 	}
-	pgxjobs.ForgetWarnings()
-	must(t, pgxjobs.Enqueue(ctx, pool, client.Job{}))
-	must(t, pgxjobs.Enqueue(ctx, conn, client.Job{}))
-	must(t, pgxjobs.Enqueue(ctx, conn.Conn(), client.Job{}))
-	if strings.Count(logged.String(), "outside a transaction") != 3 || count(t, pool, "carillon_outbox") != 6 {
-		t.Errorf("there are %d rows, and the log is: %s", count(t, pool, "carillon_outbox"), &logged)
+	if rows := count(t, pool, "carillon_outbox"); rows != 3 {
+		t.Errorf("there are %d rows, want 3", rows)
 	}
 }
 
-func TestAStoreRefusesASecondOnce(t *testing.T) {
+func TestASecondOnceIsRefused(t *testing.T) {
 	ctx, pool, e := t.Context(), newPool(t), &client.Execution{ID: "execution"}
 	store := pgxjobs.NewStore(pool)
 	enqueue := func(tx pgx.Tx) ([]byte, error) { return nil, store.Enqueue(ctx, tx, client.Job{}) }
 	_, err := store.Once(ctx, e, enqueue)
 	must(t, err)
-	if _, err := store.Once(ctx, e, enqueue); err == nil || count(t, pool, "carillon_outbox") != 1 {
+	if _, err := pgxjobs.Once(ctx, pool, e, enqueue); err == nil || count(t, pool, "carillon_outbox") != 1 {
 		t.Errorf("the second call returned %v, and there are %d rows", err, count(t, pool, "carillon_outbox"))
 	}
 }
 
 func TestARelayReplacesThePoolsReadOnlySessions(t *testing.T) {
 	ctx, pool := t.Context(), newPool(t)
-	must(t, pgxjobs.Enqueue(ctx, pool, client.Job{}))
+	must(t, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return pgxjobs.Enqueue(ctx, tx, client.Job{}) }))
 	stale, err := pgxpool.NewWithConfig(ctx, pool.Config())
 	must(t, err)
 	t.Cleanup(stale.Close)

@@ -60,6 +60,11 @@ const (
 	mysqlNow    = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(3)) DIV 1000"
 	sqliteNow   = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)"
 
+	// postgresPrelude also makes the commit wait for the disk. If a crash lost the key that a claim has given a row, the row's job would
+	// be created twice.
+	postgresPrelude = "SELECT set_config('enable_sort', 'off', true), " +
+		"CASE current_setting('synchronous_commit') WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END"
+
 	insertOnce = "INSERT INTO carillon_once (id, fencing, result) VALUES (?, ?, '" + Unfinished + "') ON CONFLICT DO NOTHING"
 
 	dueIndex      = "CREATE INDEX IF NOT EXISTS carillon_outbox_due ON carillon_outbox (next_try, id) WHERE state = 'pending'"
@@ -89,7 +94,7 @@ var PostgreSQL = &SQL{
   created_at BIGINT NOT NULL DEFAULT ` + postgresNow + `
 )`, onceIndex},
 	Now: postgresNow, JobSize: "octet_length(job)", IsReadOnly: "current_setting('transaction_read_only') = 'on'",
-	Isolation: sql.LevelReadCommitted, Prelude: "SET LOCAL enable_sort = off", LockRows: "FOR UPDATE SKIP LOCKED",
+	Isolation: sql.LevelReadCommitted, Prelude: postgresPrelude, LockRows: "FOR UPDATE SKIP LOCKED",
 	DueRows: "carillon_outbox", Update: "UPDATE carillon_outbox", Delete: "DELETE FROM carillon_outbox",
 	InsertOnce: insertOnce, PruneOnce: pruneOnce(postgresNow), numberedParameters: true,
 	OnceIdentity: "concat_ws(' ', created_at, current_database(), tableoid, xmin)",

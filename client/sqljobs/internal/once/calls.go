@@ -11,14 +11,14 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 )
 
-var errRepeated = errors.New("once: a second Once without a key in the same attempt does not call its function; " +
+var errRepeated = errors.New("once: a second Once without a key in the same attempt or step cannot be applied; " +
 	"make all changes in one call, or give each its own key with OnceKey")
 
 // calls remembers the successful calls of one attempt, to distinguish a second call from a redelivery or a call on another database.
 type calls struct {
-	// hasCommitted is set before a commit, so that a concurrent call sees it. It is cleared if the commit fails, because the record
+	// commits is raised before a commit, so that a concurrent call sees it. It is lowered if the commit fails, because the record
 	// may exist nevertheless, and a retry may then read it.
-	hasCommitted atomic.Bool
+	commits atomic.Int32
 	// replayed has the identities of the records whose stored results were returned.
 	replayed sync.Map
 }
@@ -26,7 +26,7 @@ type calls struct {
 // noteReplay records that a stored result is returned, and reports whether an earlier call has succeeded with the same record.
 func (c *calls) noteReplay(identity string, isFromThisDelivery bool) (isRepeated bool) {
 	_, wasReplayed := c.replayed.LoadOrStore(identity, nil)
-	return wasReplayed || isFromThisDelivery && c.hasCommitted.Load()
+	return wasReplayed || isFromThisDelivery && c.commits.Load() > 0
 }
 
 // attempt includes the fields that a test changes when it reuses an Execution for another delivery.

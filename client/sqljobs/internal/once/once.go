@@ -38,8 +38,6 @@ type Driver[Tx any] interface {
 type Table[Tx any] struct {
 	Driver Driver[Tx]
 	SQL    *dialect.SQL
-	// IsStrict makes a repeated call without a key an error instead of a warning.
-	IsStrict bool
 	// IsAutocommitOff means that statements after a rollback do not commit by themselves.
 	IsAutocommitOff bool
 }
@@ -95,7 +93,7 @@ func (t Table[Tx]) Run(ctx context.Context, r Record, f func(Tx) ([]byte, error)
 			return failure
 		}
 		if result, failure = t.apply(ctx, tx, r, f); failure == nil {
-			r.calls.hasCommitted.Store(true)
+			r.calls.commits.Add(1)
 		}
 		return failure
 	})
@@ -107,7 +105,7 @@ func (t Table[Tx]) Run(ctx context.Context, r Record, f func(Tx) ([]byte, error)
 	case !hasBegun:
 		return nil, fmt.Errorf("once: begin transaction: %w", err)
 	case err != nil:
-		r.calls.hasCommitted.Store(false)
+		r.calls.commits.Add(-1)
 		return nil, fmt.Errorf("once: commit: %w", err)
 	}
 	return result, nil
@@ -182,10 +180,7 @@ func (t Table[Tx]) replay(ctx context.Context, r Record) (result []byte, err err
 		return nil, client.NonRetryable(fmt.Errorf(
 			"once: the function committed by itself and did not finish; check its changes and the row %q of carillon_once", r.id))
 	case r.calls.noteReplay(identity, uint64(fencing) == r.fencing):
-		if t.IsStrict {
-			return nil, client.NonRetryable(errRepeated)
-		}
-		client.Logger(ctx).Warn(errRepeated.Error())
+		return nil, client.NonRetryable(errRepeated)
 	}
 	return result, nil
 }

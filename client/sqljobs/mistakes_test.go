@@ -15,50 +15,49 @@ import (
 
 const secondOnce = "second Once without a key"
 
-func TestASecondOnceOnTheSameDatabaseWarnsOrFails(t *testing.T) {
+func TestASecondOnceOnTheSameDatabaseFails(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
-		ctx, strict, effect := f.Context(), f.jobs.Strict(), f.effect([]byte("debited"), nil)
+		ctx, effect := f.Context(), f.effect([]byte("debited"), nil)
 		other, _ := testdb.New(f.T, string(f.dialect))
 		f.must(f.jobs.CreateTables(ctx, other))
 		for delivery := range 2 { // the second one replays
 			e := &client.Execution{ID: "transfer", FencingNumber: uint64(delivery)}
 			if delivery == 0 {
-				_, _ = strict.Once(ctx, f.db, e, f.effect(nil, errors.New("try again")))
+				_, _ = f.jobs.Once(ctx, f.db, e, f.effect(nil, errors.New("try again")))
 			}
-			_, err := strict.Once(ctx, f.db, e, effect)
+			_, err := f.jobs.Once(ctx, f.db, e, effect)
 			f.must(err)
-			_, err = strict.Once(ctx, other, e, func(*sql.Tx) ([]byte, error) { return []byte("debited"), nil })
+			_, err = f.jobs.Once(ctx, other, e, func(*sql.Tx) ([]byte, error) { return []byte("debited"), nil })
 			f.must(err)
 			for range 2 {
-				_, err = strict.OnceKey(ctx, f.db, e, "credit", effect)
+				_, err = f.jobs.OnceKey(ctx, f.db, e, "credit", effect)
 				f.must(err)
 			}
-			if result, err := f.jobs.Once(ctx, f.db, e, effect); string(result) != "debited" || f.log.count(secondOnce) != delivery+1 {
-				f.Errorf("delivery %d: got %q, %v and %d warnings", delivery, result, err, f.log.count(secondOnce))
-			}
-			if _, err := strict.Once(ctx, f.db, e, effect); err == nil || !strings.Contains(err.Error(), secondOnce) {
-				f.Errorf("delivery %d: the strict call returned %v", delivery, err)
+			if _, err := f.jobs.Once(ctx, f.db, e, effect); err == nil || !strings.Contains(err.Error(), secondOnce) {
+				f.Errorf("delivery %d: the second call returned %v", delivery, err)
 			}
 		}
 		f.expectEffects(2)
 	})
 }
 
-func TestEnqueueOutsideATransactionWarnsOnceOrFails(t *testing.T) {
+func TestEnqueueOutsideATransactionFails(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		ctx, tx := f.Context(), f.begin()
-		f.must(errors.Join(f.jobs.Enqueue(ctx, tx, client.Job{}), f.jobs.Strict().Enqueue(ctx, tx, client.Job{}), tx.Commit()))
+		f.must(errors.Join(f.jobs.Enqueue(ctx, tx, client.Job{}), tx.Commit()))
+		if err := f.jobs.Enqueue(ctx, tx, client.Job{}); !errors.Is(err, sql.ErrTxDone) {
+			f.Errorf("after the commit, Enqueue returned %v", err)
+		}
 		conn, err := f.db.Conn(ctx)
 		f.must(err)
 		defer conn.Close()
 		for _, db := range []sqljobs.Execer{f.db, conn, struct{ *sql.DB }{f.db}} {
-			f.must(f.jobs.Enqueue(ctx, db, client.Job{}))
-			if err := f.jobs.Strict().Enqueue(ctx, db, client.Job{}); !errors.Is(err, client.ErrInvalid) {
-				f.Errorf("%T: the strict call returned %v", db, err)
+			if err := f.jobs.Enqueue(ctx, db, client.Job{}); !errors.Is(err, client.ErrInvalid) {
+				f.Errorf("%T: Enqueue returned %v", db, err)
 			}
 		}
-		if rows, warnings := f.count("carillon_outbox"), f.log.count("outside a transaction"); rows != 5 || warnings != 1 {
-			f.Errorf("there are %d rows and %d warnings", rows, warnings)
+		if rows := f.count("carillon_outbox"); rows != 1 {
+			f.Errorf("there are %d rows, want 1", rows)
 		}
 	})
 }
@@ -98,7 +97,24 @@ func (*sessionAdapter) QueryRow(ctx context.Context, s session, query string, ar
 	return s.tx.QueryRowContext(ctx, query, args...).Scan(dest...)
 }
 
-func TestAStoreWorksWithAnyTransactionTypeAndIsStrict(t *testing.T) {
+func TestAFailedCommitInAnotherDatabaseDoesNotHideASecondOnce(t *testing.T) {
+	onEachDatabase(t, func(f *fixture) {
+		ctx, e, lost := f.Context(), &client.Execution{ID: "transfer"}, errors.New("connection lost")
+		other, _ := testdb.New(f.T, string(f.dialect))
+		f.must(f.jobs.CreateTables(ctx, other))
+		_, err := f.jobs.Once(ctx, f.db, e, f.effect(nil, nil))
+		f.must(err)
+		store := sqljobs.NewStore(f.dialect, &sessionAdapter{other, lost})
+		if _, err := store.Once(ctx, e, func(session) ([]byte, error) { return nil, nil }); !errors.Is(err, lost) {
+			f.Errorf("the call on the other database returned %v", err)
+		}
+		if _, err := f.jobs.Once(ctx, f.db, e, f.effect(nil, nil)); err == nil || !strings.Contains(err.Error(), secondOnce) {
+			f.Errorf("the second call returned %v", err)
+		}
+	})
+}
+
+func TestAStoreWorksWithAnyTransactionType(t *testing.T) {
 	onEachDatabase(t, func(f *fixture) {
 		lost := errors.New("connection lost")
 		store := sqljobs.NewStore(f.dialect, &sessionAdapter{f.db, lost})
@@ -111,7 +127,9 @@ func TestAStoreWorksWithAnyTransactionTypeAndIsStrict(t *testing.T) {
 			for i := range 3 {
 				_, errs[i] = store.Once(ctx, e, func(s session) ([]byte, error) { return nil, store.Enqueue(ctx, s, client.Job{}) })
 			}
-			_, errs[3] = store.OnceKey(ctx, e, "key", func(s session) ([]byte, error) { return nil, store.EnqueueInSequence(ctx, s, "a", client.Job{}) })
+			_, errs[3] = store.OnceKey(ctx, e, "key", func(s session) ([]byte, error) {
+				return nil, store.EnqueueInSequence(ctx, s, "a", client.Job{})
+			})
 			attempts <- errs
 			return nil, errs[2]
 		})
@@ -119,8 +137,9 @@ func TestAStoreWorksWithAnyTransactionTypeAndIsStrict(t *testing.T) {
 		f.must(err)
 		f.server().Advance(time.Minute)
 		errs := <-attempts
-		if !errors.Is(errs[0], lost) || errs[1] != nil || errs[2] == nil || errs[3] != nil || len(attempts) > 0 || f.count("carillon_outbox") != 2 {
-			f.Errorf("the calls returned %v, with %d retries and %d rows", errs, len(attempts), f.count("carillon_outbox"))
+		rows := f.count("carillon_outbox")
+		if !errors.Is(errs[0], lost) || errs[1] != nil || errs[2] == nil || errs[3] != nil || len(attempts) > 0 || rows != 2 {
+			f.Errorf("the calls returned %v, with %d retries and %d rows", errs, len(attempts), rows)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"sync"
 	"testing"
@@ -168,7 +169,7 @@ func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
 	}
 }
 
-func TestWaitingNamesOrFollowsTheReplacementOfADebouncedJob(t *testing.T) {
+func TestWaitingFollowsTheReplacementOfADebouncedJob(t *testing.T) {
 	s := startReal(t)
 	var ids []string
 	for _, payload := range []string{"first", "second", "third"} {
@@ -179,8 +180,42 @@ func TestWaitingNamesOrFollowsTheReplacementOfADebouncedJob(t *testing.T) {
 		ids = append(ids, receipt.ID)
 		s.Advance(time.Second)
 	}
-	s.wantExit("jobs wait "+ids[0], exit.Unsuccessful, "replaced by", "replaced by job "+ids[1])
-	s.wantExit("jobs wait --follow-replacements --wait-timeout 0s "+ids[0], exit.NotFinished, ids[2], "")
+	s.wantExit("jobs wait --wait-timeout 0s "+ids[0], exit.NotFinished, ids[2], "")
 	defer s.echoOrFail()()
-	s.wantExit("jobs wait --follow-replacements "+ids[0], exit.OK, "third", "")
+	s.wantExit("jobs wait "+ids[0], exit.OK, "third", "")
+	for query, want := range map[string]string{"": ids[2], "?followReplacements=false": ids[0]} {
+		res, err := http.Get("http://" + s.Addr + "/v1/jobs/" + url.PathEscape(ids[0]) + "/wait" + query)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var body struct{ Execution struct{ JobID string } }
+		if err := errors.Join(json.NewDecoder(res.Body).Decode(&body), res.Body.Close()); err != nil || body.Execution.JobID != want {
+			t.Errorf("REST with %q returned job %q, want %q: %v", query, body.Execution.JobID, want, err)
+		}
+	}
+}
+
+func TestWaitingFailsInsteadOfPrintingAPartOfTheResult(t *testing.T) {
+	s := startReal(t)
+	defer s.Work(client.WorkerConfig{Queues: []string{"default"}}, func(context.Context, *client.Execution) ([]byte, error) {
+		return []byte(strings.Repeat("x", client.MaxResult+1)), nil
+	})()
+	s.must("jobs", "create", "--id", "large")
+	s.Advance(time.Second)
+	if out := s.wantExit("jobs wait large --raw", exit.Failed, "", "the result was truncated"); out != "" {
+		t.Errorf("--raw printed %d bytes", len(out))
+	}
+	s.wantExit("jobs wait large -o json", exit.Failed, "EXECUTION_STATE_SUCCEEDED", "the result was truncated")
+	s.wantExit("jobs wait large", exit.OK, "output truncated", "")
+}
+
+func TestAProgramCannotCreateAJobWithItsOwnUniqueKey(t *testing.T) {
+	s := startReal(t)
+	var receipt struct{ ID string }
+	if err := json.Unmarshal([]byte(s.must(words("jobs create --unique-key poll -o json")...)), &receipt); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("CARILLON_TENANT", "default")
+	t.Setenv("CARILLON_JOB_ID", receipt.ID)
+	s.wantExit("jobs create --unique-key poll --in 1m", exit.Precondition, "", "exit with code 75")
 }

@@ -21,7 +21,8 @@ const lastReadGrace = 2 * time.Second
 
 // WaitDescription is the help of a command that calls Wait.
 const WaitDescription = "Prints the execution and its result. The exit code is 0 if it succeeded, 8 if it ended in any other way,\n" +
-	"and 9 if it has not finished when the wait ends.\n\n" +
+	"and 9 if it has not finished when the wait ends. With --raw or --output json, the command also fails if\n" +
+	"the result is truncated or unavailable (1), or if you may not read it (7).\n\n" +
 	"By default the wait has no limit, and --timeout limits only how long the server may be unreachable.\n" +
 	"If you set --timeout and not --wait-timeout, it limits the whole wait."
 
@@ -88,7 +89,7 @@ func Wait(timed context.Context, c *cmd.Call, name func() string, wait WaitFunc)
 	case err != nil:
 		return err
 	case e.GetReplacedBy() != "":
-		err = fmt.Errorf("%s %w: it was replaced by job %s, which has the same debounce key; 'jobs wait --follow-replacements' waits for that job",
+		err = fmt.Errorf("%s %w: it was replaced by job %s, which has the same debounce key; 'jobs wait' waits for that job",
 			name(), exit.ErrUnsuccessful, e.GetReplacedBy())
 	case e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 		if e.GetError() != "" {
@@ -101,16 +102,20 @@ func Wait(timed context.Context, c *cmd.Call, name func() string, wait WaitFunc)
 
 // showAwaited prints an execution at the end of a wait. e is nil if the job is paused and has none.
 func showAwaited(c *cmd.Call, e *carillonv1.Execution) error {
+	var result []byte
+	var unreadable error
+	if e.GetState() == carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		result, unreadable = client.ResultOf(e)
+	}
 	switch {
 	case e == nil:
 		return nil
-	case !c.Bool("raw"):
+	case c.Bool("raw"):
+		_, err := c.Print.Out.Write(result)
+		return errors.Join(unreadable, err)
+	case c.Print.JSON:
+		return errors.Join(unreadable, Show(c, e))
+	default: // the table says what is missing, and a script that only needs the outcome can use it
 		return Show(c, e)
-	case e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
-		return nil
-	case e.GetRedacted(): // empty output would pass for an empty result
-		return fmt.Errorf("print the result: %w: --raw needs permission to read payloads", client.ErrPermissionDenied)
 	}
-	_, err := c.Print.Out.Write(e.GetResult())
-	return err
 }

@@ -43,7 +43,7 @@ func createCommand() *cmd.Command {
 			{Heading: failure},
 			{Heading: "deduplication and debouncing:", Names: "idempotency-key unique-key debounce-key debounce-max-wait supersede-retries"},
 			{Heading: "ordering and limits per key:", Names: "sequence-key sequence-on-failure tag-id"},
-			{Heading: "waiting for the result:", Names: "wait wait-timeout raw follow-replacements"},
+			{Heading: "waiting for the result:", Names: "wait wait-timeout raw"},
 		},
 		Flags: slices.Concat([]flags.Flag{
 			flags.String("id", "`ID` of the job (default: generated, or derived from --idempotency-key)"),

@@ -3,8 +3,6 @@ package jobs
 import (
 	"context"
 	"errors"
-	"slices"
-	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -18,23 +16,19 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// waitFlags are the flags that waitForJob reads.
-var waitFlags = append(slices.Clone(executions.WaitFlags),
-	flags.Bool("follow-replacements", "If a newer job with the same debounce key replaces the job, wait for that one"))
-
 func waitCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "wait", Usage: "Wait for a one-shot job to finish and show its result", ArgsUsage: "ID",
-		Description: executions.WaitDescription,
+		Description: executions.WaitDescription + "\n\nIf a newer job with the same debounce key replaces the job, the command waits for that one.",
 		Examples: `# Wait for up to five minutes.
 			carillon jobs wait resize-42 --wait-timeout 5m
 			# Save the result in a file.
 			carillon jobs wait resize-42 --raw > thumbnail.png`,
-		Flags: waitFlags,
+		Flags: executions.WaitFlags,
 		Action: cmd.Remote(func(ctx context.Context, c *cmd.Call) error {
 			id := c.Args().First()
 			name := func() string { return "job " + id }
-			return waitForJob(ctx, c, name, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
+			return executions.Wait(ctx, c, name, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
 				return c.Client.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: id, Tenant: c.Tenant, Wait: limit})
 			})
 		}),
@@ -44,13 +38,13 @@ func waitCommand() *cmd.Command {
 // createWaitFlags returns the flags with which jobs create waits for the job's result.
 func createWaitFlags() []flags.Flag {
 	wait := flags.Bool("wait", "Wait for the job to finish and show its result, as 'jobs wait' does")
-	return append([]flags.Flag{wait}, waitFlags...)
+	return append([]flags.Flag{wait}, executions.WaitFlags...)
 }
 
 // checkCreateWait rejects a use of createWaitFlags that cannot work, before the job is created.
 func checkCreateWait(c *cmd.Call, spec *carillonv1.JobSpec) error {
 	if !c.Bool("wait") {
-		for _, flag := range waitFlags {
+		for _, flag := range executions.WaitFlags {
 			if name := flag.Name; c.IsSet(name) {
 				return c.Usagef("--%s needs --wait", name)
 			}
@@ -68,7 +62,7 @@ func checkCreateWait(c *cmd.Call, spec *carillonv1.JobSpec) error {
 func createAndWait(timed context.Context, c *cmd.Call, req *carillonv1.CreateJobRequest) error {
 	var receipt *carillonv1.JobReceipt
 	name := func() string { return "job " + receipt.GetId() }
-	err := waitForJob(timed, c, name, func(ctx context.Context, limit *durationpb.Duration) (e *carillonv1.Execution, err error) {
+	err := executions.Wait(timed, c, name, func(ctx context.Context, limit *durationpb.Duration) (e *carillonv1.Execution, err error) {
 		req.Wait = limit
 		receipt, e, err = c.Client.CreateAndWait(ctx, req)
 		return e, err
@@ -76,32 +70,14 @@ func createAndWait(timed context.Context, c *cmd.Call, req *carillonv1.CreateJob
 	// The id may have been generated, and after an error this is the only place that shows it.
 	switch {
 	case receipt == nil, err == nil, errors.Is(err, exit.ErrUnsuccessful), errors.Is(err, client.ErrNotFound):
-	case errors.Is(err, client.ErrPermissionDenied):
+	case errors.Is(err, client.ErrPermissionDenied), errors.Is(err, client.ErrResultTruncated), errors.Is(err, client.ErrResultUnavailable):
 		_ = c.Print.Notef("The job was created with the id %s.", receipt.GetId())
 	default:
 		again := []string{"jobs", "wait"}
 		if receipt.GetTenant() != connection.DefaultTenant {
 			again = append(again, "--tenant", receipt.GetTenant())
 		}
-		if c.Bool("follow-replacements") {
-			again = append(again, "--follow-replacements")
-		}
 		_ = c.Print.Notef("The job was created. To keep waiting, run: carillon %s", output.ShellWords(append(again, receipt.GetId())...))
 	}
 	return err
-}
-
-// waitForJob calls wait, follows the job's replacements if the flags ask for that, and prints the outcome.
-func waitForJob(timed context.Context, c *cmd.Call, name func() string, wait executions.WaitFunc) error {
-	return executions.Wait(timed, c, name, func(ctx context.Context, limit *durationpb.Duration) (*carillonv1.Execution, error) {
-		deadline := time.Now().Add(limit.AsDuration())
-		e, err := wait(ctx, limit)
-		for err == nil && e.GetReplacedBy() != "" && c.Bool("follow-replacements") {
-			if limit != nil {
-				limit = durationpb.New(max(0, time.Until(deadline)))
-			}
-			e, err = c.Client.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: e.GetReplacedBy(), Tenant: e.GetTenant(), Wait: limit})
-		}
-		return e, err
-	})
 }

@@ -148,7 +148,7 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	var match routeMatch
 	if isREST {
 		if match.route, match.values, match.allowed = matchRoute(s.rest.routes, r.Method, r.URL.EscapedPath()); match.route != nil {
-			m = match.route.method
+			m, c.call.IsREST = match.route.method, true
 		}
 	}
 	if m != nil {

@@ -88,7 +88,7 @@ func TestBindingsSelectAnIssuerAndAComparison(t *testing.T) {
 	put("--claim scope --value jobs.read --match word", true, "claim scope has the word jobs.read")
 	put("--claim sub --value repo:acme/ --match prefix --issuer ci -o json", true, `"match": "CLAIM_MATCH_PREFIX"`)
 	s.run("bindings list"+s.admin, true, "claim sub starts with repo:acme/ from issuer ci")
-	put("--claim sub --value repo:acme/* --match prefix", false, "not a pattern")
+	put("--claim sub --value repo:acme/* --match prefix", false, "not a wildcard")
 	put("--claim sub --value a --match glob", false, "exact, word or prefix")
 	put("--claim sub --value a --issuer https://ci.example.com", false, "must be the name")
 	put("--claim sub --value a --issuer=", false, "is empty")

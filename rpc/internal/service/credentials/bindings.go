@@ -20,6 +20,8 @@ var claimMatches = map[carillonv1.ClaimMatch]access.Match{
 	carillonv1.ClaimMatch_CLAIM_MATCH_PREFIX: access.MatchPrefix,
 }
 
+const usePrefix = "to match the start of a claim, omit the * and use --match prefix (jwt.match in the API)"
+
 // issuerSet is implemented by an AccessStore that knows which issuers its node trusts.
 type issuerSet interface{ HasIssuer(name string) bool }
 
@@ -46,6 +48,8 @@ func parseBinding(v *validate.Violations, name string, m *carillonv1.Binding) ac
 	checkSubject(v, "binding.certificate", m.Certificate)
 	checkSubject(v, "binding.claim", m.Claim)
 	checkSubject(v, "binding.value", m.Value)
+	checkLiteral(v, "binding.certificate", m.Certificate, "create a binding for each name")
+	checkLiteral(v, "binding.value", m.Value, usePrefix)
 	b.Name, b.Grants = name, parseGrants(v, "binding.grants", m.Grants)
 	return b
 }
@@ -59,29 +63,36 @@ func parseJWTCondition(v *validate.Violations, m *carillonv1.JwtCondition) acces
 		v.Add("binding.jwt.match", "must be exact, word or prefix")
 	case match == access.MatchWord && strings.Contains(m.Value, " "):
 		v.Add("binding.jwt.value", "must be a single word; create a binding for each")
-	case match == access.MatchPrefix && strings.HasSuffix(m.Value, "*"):
-		v.Add("binding.jwt.value", "is a prefix, not a pattern; omit the *")
+	case match == access.MatchPrefix && !endsInSeparator(m.Value):
+		v.Add("binding.jwt.value", "is a prefix that would also match %.200q; end it with a separator such as / or :", m.Value+"-other")
 	}
 	if m.Issuer != "" && !access.IsIssuerName(m.Issuer) {
 		v.Add("binding.jwt.issuer", "must be the name in an --oidc-extra-issuer, which has %s; omit it for --oidc-issuer", access.IssuerNameRule)
 	}
 	checkSubject(v, "binding.jwt.claim", m.Claim)
 	checkSubject(v, "binding.jwt.value", m.Value)
+	checkLiteral(v, "binding.jwt.value", m.Value, usePrefix)
 	return access.Binding{Issuer: m.Issuer, Claim: m.Claim, Value: m.Value, Match: match}
 }
 
-// warnOfMatch warns if b probably matches fewer or more callers than its author expects.
+// checkLiteral refuses what looks like a pattern, because names and values are compared as they are.
+func checkLiteral(v *validate.Violations, field, value, remedy string) {
+	if strings.Contains(value, "*") {
+		v.Add(field, "has a *, which is not a wildcard; %s", remedy)
+	}
+}
+
+// endsInSeparator reports whether a prefix ends where a name does. Otherwise acme would also match acme-other.
+func endsInSeparator(prefix string) bool {
+	last, _ := utf8.DecodeLastRuneInString(prefix)
+	return !unicode.In(last, unicode.Letter, unicode.Number, unicode.Mark)
+}
+
+// warnOfMatch warns if b probably matches fewer callers than its author expects.
 func warnOfMatch(v *validate.Violations, b access.Binding) {
-	switch last, _ := utf8.DecodeLastRuneInString(b.Value); {
-	case strings.Contains(b.Certificate, "*"):
-		v.Warn("binding_literal", "* is not a wildcard: only a certificate with exactly this name matches")
-	case strings.Contains(b.Value, "*"):
-		v.Warn("binding_literal", "* is not a wildcard; to match the start of a claim, omit it and use --match prefix (jwt.match in the API)")
-	case b.Match == access.MatchExact && (b.Claim == "scope" || b.Claim == "scp"):
+	if b.Match == access.MatchExact && (b.Claim == "scope" || b.Claim == "scp") {
 		v.Warn("binding_literal", "the claim %s usually has several words, and this binding compares all of them at once; "+
 			"to match one, use --match word (jwt.match in the API)", b.Claim)
-	case b.Match == access.MatchPrefix && (unicode.IsLetter(last) || unicode.IsDigit(last)):
-		v.Warn("binding_open_prefix", "the prefix also matches %.200q; end it with a separator such as / or :", b.Value+"-other")
 	}
 }
 

@@ -301,20 +301,20 @@ func TestRateLimitsABackup(t *testing.T) {
 	startReal(t).wantLine("backup create --to slow --rate 128KiB", exit.OK, `jobs +0\n`)
 }
 
-func TestAKeyGivenForAPlainBackupCausesAWarning(t *testing.T) {
-	const warning = "neither encrypted nor authenticated"
+func TestAKeyGivenForAPlainBackupIsRefused(t *testing.T) {
 	s := startForBackup(t)
 	s.must(words("backup create --to plain")...)
 	s.must(words("backup create --to encrypted --encryption-key-file backup.key")...)
 	for line, want := range map[string]int{
-		"verify --from plain --encryption-key-file backup.key":                      1,
-		"verify --from plain --encryption-key-file backup.key --checksums-only":     1,
-		"restore --from plain --encryption-key-file backup.key --data restored":     1,
-		"verify --from plain --checksums-only":                                      0,
-		"verify --from encrypted --encryption-key-file backup.key --checksums-only": 0,
+		"verify --from plain --encryption-key-file backup.key":                      exit.Failed,
+		"verify --from plain --encryption-key-file backup.key --checksums-only":     exit.Failed,
+		"restore --from plain --encryption-key-file backup.key --data restored":     exit.Failed,
+		"verify --from plain --checksums-only":                                      exit.OK,
+		"verify --from encrypted --encryption-key-file backup.key --checksums-only": exit.OK,
 	} {
-		if code, out := runWords(t.Context(), words("backup "+line)...); code != exit.OK || strings.Count(out, warning) != want {
-			t.Errorf("%s: exit %d, want %d warnings:\n%s", line, code, want, out)
+		code, out := runWords(t.Context(), words("backup "+line)...)
+		if code != want || strings.Contains(out, "neither encrypted nor authenticated") != (want == exit.Failed) {
+			t.Errorf("%s: exit %d, want %d:\n%s", line, code, want, out)
 		}
 	}
 }

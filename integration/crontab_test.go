@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -78,8 +79,19 @@ func (s *cronSite) startCron(cmd *exec.Cmd) *programWorker {
 	s.t.Helper()
 	w := s.startProcess(cmd)
 	w.prints("running the crontab")
+	if link := signInLink.FindStringSubmatch(w.log.String()); link != nil {
+		var err error
+		requireOK(s.t, s.api.Close())
+		s.api, err = client.New(s.addr, client.WithToken(link[1]))
+		requireOK(s.t, err)
+		s.http = newHTTPClient()
+		s.http.Transport = withToken{s.http.Transport, link[1]}
+	}
 	return w
 }
+
+// signInLink matches the link that an embedded server logs. Its group is the owner's token.
+var signInLink = regexp.MustCompile(`http://\S+/console/sign-in\?owner=(\w+)`)
 
 // host runs a crontab on the site's server.
 func (s *cronSite) host(file, text string, flags ...string) *programWorker {
@@ -161,9 +173,10 @@ func (w *programWorker) stopsCleanly() {
 func TestReadmeCron(t *testing.T) {
 	parallel(t)
 	r := newReader(t, &server{t: t, addr: freeAddr(t), http: newHTTPClient()})
+	r.profile = "export HOME=$PWD\n"
 	cron := r.leaves(r.dir, "unset CARILLON_ADDR\n"+fences(t, "../README.md", "Replace cron", 1)[0].text)
 	cron.prints("console=http://"+r.addr+"/console/", "line=tick")
-	r.outputs("curl -sf localhost:7070/console/jobs", "local:echo-")
+	r.outputs("curl -sfL -c cookies '"+signInLink.FindString(cron.log.String())+"&next=jobs'", "local:echo-")
 	cron.ctrlC()
 }
 

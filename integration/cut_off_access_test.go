@@ -84,3 +84,9 @@ func TestTheLimitOnStaleAccessRecordsIsAtLeastFiveSeconds(t *testing.T) {
 		}
 	}
 }
+
+func TestRevokedTokensAreAcceptedForFifteenMinutesAtMostByDefault(t *testing.T) {
+	if limit := node.DefaultConfig().Security.MaxAccessStaleness; limit != 15*time.Minute {
+		t.Errorf("the default limit is %v", limit)
+	}
+}

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -83,25 +84,56 @@ func TestAFailoverAndARestoreKeepTheProtections(t *testing.T) {
 	other.hasJobs("kept-", 10)
 }
 
-func TestAPlainBackupOfAnEncryptedClusterCausesAWarning(t *testing.T) {
+func TestAnEncryptedClusterBecomesPlaintextOnlyOnRequest(t *testing.T) {
 	parallel(t)
-	key := []string{"--encryption-key-file", writeKeyFile(t, 1)}
-	encrypted := recoveryCLI{server: startServer(t, t.TempDir(), append([]string{"--shards", "1"}, key...)...)}
-	plain := recoveryCLI{server: startServer(t, t.TempDir(), "--shards", "1")}
-	for name, c := range map[string]struct {
-		cluster recoveryCLI
-		flags   []string
-		warns   bool
-	}{
-		"only the cluster is encrypted": {encrypted, nil, true},
-		"both are encrypted":            {encrypted, key, false},
-		"neither is encrypted":          {plain, nil, false},
+	site, key, empty := newArchiveSite(t), writeKeyFile(t, 1), t.TempDir()
+	old, target := site.startNode("--shards", "1", "--encryption-key-file", key), filepath.Join(empty, "refused")
+	plan := filepath.Join(t.TempDir(), "plan.json")
+	old.must(site.command("restore", "--at", "latest", "--nodes", "n1,n2", "--write-plan", plan)...)
+	for _, args := range [][]string{
+		{"backup", "create", "--to", target},
+		{"backup", "restore", "--from", old.backUp("--encryption-key-file", key), "--encryption-key-file", key, "--data", target},
+		{"backup", "restore", "--from", old.backUp("--allow-unencrypted"), "--data", target},
+		site.command("restore", "--at", "latest", "--data", target),
+		site.command("restore", "--plan", plan, "--name", "n1", "--data", target),
 	} {
-		_, stderr, code := c.cluster.run(append([]string{"backup", "create", "--to", t.TempDir()}, c.flags...)...)
-		if code != 0 || strings.Contains(stderr, "but this backup is not") != c.warns {
-			t.Errorf("%s: exit code %d, want 0 and warning=%t\n%s", name, code, c.warns, stderr)
+		old.fails(1, "--allow-unencrypted", args...)
+		if written, err := os.ReadDir(empty); err != nil || len(written) > 0 {
+			t.Fatalf("%v wrote %v (%v)", args, written, err)
 		}
+		old.must(append(args, "--allow-unencrypted")...)
+		requireOK(t, os.RemoveAll(target))
 	}
+}
+
+func TestANodeWithoutAKeyJoinsEncryptedNodesOnlyOnRequest(t *testing.T) {
+	parallel(t)
+	f, key := newFleet(t, 3, "--shards", "1"), []string{"--encryption-key-file", writeKeyFile(t, 1)}
+	first, late, plain := f.nodes[0], f.nodes[1], f.nodes[2]
+	refused := func(s *server) {
+		t.Helper()
+		recoveryCLI{server: first}.fails(1, "--allow-unencrypted", append([]string{"serve", "--data", s.dir, "--listen", s.addr}, s.args...)...)
+	}
+	first.args = slices.Concat(first.args, key)
+	first.launch()
+	await(t, "the first node responds", func() bool {
+		res, err := first.http.Get(first.url("/healthz"))
+		return err == nil && res.Body.Close() == nil
+	})
+	refused(late)
+
+	t.Log("the refused node starts with a key on the same directory")
+	late.args, plain.args = slices.Concat(late.args, key), slices.Concat(plain.args, []string{"--allow-unencrypted"})
+	launchAll(f.nodes[1:])
+	f.awaitAll(f.nodes)
+
+	t.Log("a node that already has shards restarts without the flag, but its empty replacement does not")
+	plain.stop()
+	plain.args = plain.args[:len(plain.args)-1]
+	plain.start()
+	plain.stop()
+	plain.dir = t.TempDir()
+	refused(plain)
 }
 
 func TestARestoredClusterAsksForItsArchiveUntilToldToStop(t *testing.T) {
@@ -115,7 +147,7 @@ func TestARestoredClusterAsksForItsArchiveUntilToldToStop(t *testing.T) {
 	}
 	await(t, "the archive is remembered", func() bool { return remembers(old) })
 	c := newRestoreTarget(t)
-	c.prints(c.restoreArgs(old.backUp()), "this restore writes plaintext", site.location)
+	c.prints(c.restoreArgs(old.backUp("--allow-unencrypted"), "--allow-unencrypted"), site.location)
 	c.start()
 	c.awaitArchiveReminder(site)
 	c.stop()

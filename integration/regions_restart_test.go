@@ -62,7 +62,7 @@ func TestStandbysRestartWithoutTheHomeAndReturnToIt(t *testing.T) {
 	testtier.Slow(t)
 	admin, adminFile := rand.Text(), filepath.Join(t.TempDir(), "admin")
 	requireOK(t, os.WriteFile(adminFile, []byte(admin), 0o600))
-	r := newTwoRegions(t, 2, "--shards", "2", "--admin-token-file", adminFile)
+	r := newTwoRegions(t, 2, "--shards", "2", "--admin-token-file", adminFile, "--max-access-staleness", "0")
 	for _, s := range r.nodes {
 		s.http.Transport = withToken{s.http.Transport, admin}
 	}

@@ -63,7 +63,7 @@ type Config struct {
 	// CORSOrigins lists the origins that may call the API from a browser. By default none may.
 	CORSOrigins []string
 	// AllowedHosts are the host names that requests may be addressed to, besides loopback names and the hosts in Listen,
-	// Advertise, Peers and Join. With Insecure any host and origin is allowed.
+	// Advertise, Peers and Join. docs/reference/api.md lists the requests for which the name is not checked.
 	AllowedHosts []string
 	// Shards is the number of shards to create at the first start, from 1 to 1,024. Later starts ignore it.
 	Shards int
@@ -160,6 +160,7 @@ func DefaultConfig() Config {
 		CatchUpLogBytes:     defaultCatchUpLogBytes,
 		DiskReserveBytes:    AutomaticDiskReserve,
 		Archive:             Archive{}.withDefaults(),
+		Security:            Security{MaxAccessStaleness: 15 * time.Minute},
 	}
 }
 

@@ -19,8 +19,11 @@ type Security struct {
 	TLSClientCAFile string
 	// AdminTokenFile holds a bearer token with every permission. A new cluster that is started with it enforces authentication.
 	AdminTokenFile string
+	// OwnerToken, if set, is a bearer token with every permission. The node then enforces authentication whatever the cluster's mode is.
+	// `carillon cron` sets it for its embedded server.
+	OwnerToken string
 	// MaxAccessStaleness is how long a node that is cut off from the control plane keeps accepting tokens and bindings, which may have
-	// been revoked. The admin token and the calls of a failover are exempt. Zero means no limit.
+	// been revoked. The admin token and the calls of a failover are exempt. Zero means no limit, and DefaultConfig sets 15 minutes.
 	MaxAccessStaleness time.Duration
 	// OIDCIssuer is the URL of an OpenID Connect provider whose JWTs identify callers, if they were issued for OIDCAudience.
 	OIDCIssuer, OIDCAudience string
@@ -40,6 +43,8 @@ type Security struct {
 	ConsoleURL string
 	// EncryptionKeyFile holds the key that encrypts the stored jobs.
 	EncryptionKeyFile string
+	// AllowUnencrypted lets a new node without EncryptionKeyFile join nodes that have one.
+	AllowUnencrypted bool
 	// AddressRate, IdentityRate and TenantRate limit the calls per second that this node serves for one address, identity or tenant.
 	// Zero means no limit.
 	AddressRate, IdentityRate, TenantRate int
@@ -70,10 +75,11 @@ func (c *Config) validateSecurity(host string) error {
 	return cmp.Or(s.validateOIDC(), s.rateLimits().Validate())
 }
 
-// mustEnforce reports whether the node may serve only with enforced authentication, because other machines can reach it.
+// mustEnforce reports whether the node may serve only with enforced authentication, because other machines can reach it. A node with
+// an owner always enforces it.
 func (c *Config) mustEnforce() bool {
 	host, _, _ := net.SplitHostPort(c.Listen) // Validate has checked it
-	return !c.Insecure && !isLoopback(host)
+	return !c.Insecure && !isLoopback(host) && c.Security.OwnerToken == ""
 }
 
 func (s *Security) rateLimits() ratelimit.Limits {

@@ -22,7 +22,9 @@ func EncryptDataDir(ctx context.Context, dataDir, keyFile string, logger *slog.L
 	if err != nil {
 		return EncryptionStatus{}, err
 	}
-	keys.WarnIfUnsafe(dataDir, logger)
+	if err := keys.CheckLocation(dataDir, logger); err != nil {
+		return EncryptionStatus{}, err
+	}
 	dir, err := datadir.OpenExisting(dataDir)
 	if errors.Is(err, ErrDataDirInUse) {
 		return EncryptionStatus{}, fmt.Errorf("%w; stop the node first", err)

@@ -65,6 +65,7 @@ func (n *Node) openIdentity(ctx context.Context, plane control.FullPlane) (err e
 	cfg := identity.Config{
 		Plane: plane, ModeFile: n.dir, StoreUUID: n.local.Store, HasAdminToken: n.cfg.Security.AdminTokenFile != "",
 		MustEnforce: n.cfg.mustEnforce(), MaxStaleness: n.cfg.Security.MaxAccessStaleness, WaitFor: n.web.WaitFor, Logger: n.logger,
+		OwnerToken: n.cfg.Security.OwnerToken,
 	}
 	if cfg.WrappingKeys, cfg.FormerKeys, err = n.wrappingKeys(); err != nil {
 		return fmt.Errorf("derive the keys that protect the signing key: %w", err)

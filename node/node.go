@@ -156,7 +156,7 @@ func (n *Node) run(ctx context.Context) error {
 	front := new(errgroup.Group)
 	front.Go(func() error {
 		defer stopServing()
-		return n.web.Serve(serving, guarded(n.web, &n.cfg), n.cfg.ShutdownTimeout/2)
+		return n.web.Serve(serving, guarded(n.web, &n.cfg, n.enforces), n.cfg.ShutdownTimeout/2)
 	})
 	n.work.Start("data directory "+n.dir.String(), n.disk.AwaitRefusal)
 	if n.profiles != nil {

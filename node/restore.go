@@ -20,6 +20,8 @@ type RestoreOptions struct {
 	Shards int
 	// EncryptionKeyFile, if set, encrypts the new data directory; see Security.EncryptionKeyFile. It is not the backup's key.
 	EncryptionKeyFile string
+	// AllowUnencrypted restores a cluster that was encrypted at rest although EncryptionKeyFile is not set.
+	AllowUnencrypted bool
 	// Progress, if set, is called often, with how many of total steps are done.
 	Progress func(done, total uint64)
 	// Logger is required.

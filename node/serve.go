@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/console"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
@@ -80,18 +81,25 @@ func (n *Node) announce(ctx context.Context, s *services) error {
 	return n.dir.WriteAddress(address)
 }
 
-// guarded keeps web pages away from handler, unless the operator has declared the network trusted.
-func guarded(handler http.Handler, cfg *Config) http.Handler {
-	if cfg.Insecure {
-		return handler
-	}
+// guarded keeps web pages away from handler. enforces reports whether callers must authenticate.
+func guarded(handler http.Handler, cfg *Config, enforces func() bool) http.Handler {
 	public := cfg.Security.publicConsole()
 	hosts := slices.Concat([]string{cfg.Listen, cfg.advertised(cfg.Listen), public.Host}, cfg.Join, cfg.AllowedHosts)
 	for _, p := range cfg.Peers {
 		hosts = append(hosts, p.Addr)
 	}
-	if cfg.Security.TLSCertFile != "" { // a page whose DNS name points here fails in the handshake
-		hosts = []string{httpserver.AnyHost}
+	// A page whose DNS name points here fails in a TLS handshake, and has no credentials.
+	anyHost := func(*http.Request) bool { return cfg.Security.TLSCertFile != "" }
+	if cfg.Insecure { // it serves plain HTTP to other machines, under names that it cannot know
+		anyHost = func(r *http.Request) bool { return r.TLS != nil || enforces() || httpserver.CannotBeRebound(r) }
 	}
-	return httpserver.GuardSite(handler, hosts, cfg.CORSOrigins, console.Serves, public.Origin)
+	return httpserver.GuardSite(handler, hosts, cfg.CORSOrigins, anyHost, console.Serves, public.Origin)
+}
+
+// enforces reports whether callers must authenticate. Until the node has read the cluster's mode, it goes by its own settings.
+func (n *Node) enforces() bool {
+	if s := n.live.Load(); s != nil {
+		return s.authenticator.Mode() == access.Enforce
+	}
+	return n.cfg.Security.AdminTokenFile != "" || n.cfg.Security.OwnerToken != ""
 }

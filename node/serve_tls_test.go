@@ -9,7 +9,7 @@ import (
 func TestWithTLSAnyHostNameIsServedButNoForeignOrigin(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.Listen, cfg.Security.TLSCertFile = "0.0.0.0:7070", "server.pem"
-	handler := guarded(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), &cfg)
+	handler := guarded(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), &cfg, func() bool { return true })
 	for origin, want := range map[string]int{"": http.StatusOK, "https://other.example": http.StatusForbidden} {
 		r, w := httptest.NewRequest(http.MethodGet, "https://scheduler.example/v1/jobs", nil), httptest.NewRecorder()
 		r.Header.Set("Origin", origin)

@@ -84,6 +84,7 @@ func (n *Node) prepareMembership() (err error) {
 	n.disk, err = membership.NewDiskGuard(membership.Config{
 		Peers: slices.Clone(n.cfg.Peers), Name: n.cfg.Name, Address: n.address(), Join: n.cfg.Join, EtcdSocket: n.cfg.EtcdSocket,
 		Shards: n.cfg.Shards, AutoSplit: n.cfg.AutoSplit, Unregistered: n.unregistered,
+		Encrypted: n.keys.Enabled(), AllowUnencrypted: n.cfg.Security.AllowUnencrypted,
 		Regions:     control.Regions{Home: n.cfg.HomeRegion, Standby: n.cfg.StandbyRegion},
 		MayLackHome: n.controlCopy.MayLackHome(n.cfg.locality().Region),
 		InMemory:    n.cfg.InMemory, Version: Version, Remedy: n.cfg.remedy(), Locality: n.cfg.locality(),
@@ -125,6 +126,9 @@ func (n *Node) open(ctx context.Context) (*services, error) {
 		return nil, n.runFenced(ctx)
 	}
 	if err := n.disk.CheckWithPeers(ctx, n.web.WaitFor); err != nil {
+		return nil, err
+	}
+	if err := n.member.CheckEncryption(ctx); err != nil {
 		return nil, err
 	}
 	if err := n.commitStart(); err != nil {

@@ -17,13 +17,15 @@ func (n *Node) openDir() (err error) {
 	if err != nil {
 		return err
 	}
+	if err := keyFile.CheckLocation(n.cfg.DataDir, n.logger); err != nil {
+		return err
+	}
 	if n.dir, err = datadir.Lock(n.cfg.DataDir, n.cfg.Name); err != nil {
 		return err
 	}
 	if n.keys, err = n.dir.Unlock(keyFile); err != nil {
 		return err
 	}
-	keyFile.WarnIfUnsafe(n.cfg.DataDir, n.logger)
 	if err := n.inspectDir(); err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ export const test = base.extend({
     let stop;
     await use(async ([command, ...args], files) => {
       for (const [name, text] of Object.entries(files)) await writeFile(join(directory, name), text, { mode: 0o600 });
-      const options = { cwd: directory, env: { TZ: "UTC" }, stdio: ["ignore", "ignore", "pipe"] };
+      const options = { cwd: directory, env: { TZ: "UTC", HOME: directory }, stdio: ["ignore", "ignore", "pipe"] };
       const child = spawn(binary, [command, "--smtp-addr", mail.address, ...args], options);
       const exited = once(child, "exit");
       stop = () => (child.kill("SIGKILL"), exited);
@@ -52,7 +52,7 @@ export const test = base.extend({
       child.stderr.on("data", (chunk) => (log += chunk));
       // A slow machine may also miss runs, which is another message.
       const failure = () => (expect(child.exitCode, log).toBeNull(), mail.messages.find(({ subject }) => subject.includes("failed")));
-      return async () => (await expect.poll(failure, { intervals: [100] }).toBeDefined(), failure());
+      return async () => (await expect.poll(failure, { intervals: [100] }).toBeDefined(), { ...failure(), log });
     });
     await stop?.();
     await rm(directory, { recursive: true, force: true });

@@ -340,6 +340,7 @@ func TestTheChartRejectsBadValues(t *testing.T) {
 		"restore: {from: /backups/1}":                                   "replicas: 0",
 		"{replicas: 0, rescue: {pod: carillon-3}}":                      "rescue.pod must be",
 		"backup: {to: /tmp, claimName: backups}":                        "backup.to must be",
+		"{backup: {to: 's3://b/p'}, credentials: {encryption: true}}":   "needs backup.encryption",
 		"backup: {schedule: '@daily'}":                                  "needs backup.to",
 		"archive: {to: /var/lib/carillon/a, claimName: a}":              "archive.to must be",
 		"archive: {to: /var/lib/carillon-archive}":                      "archive.to must be",

@@ -22,6 +22,8 @@ type Description struct {
 	Slots []uint32 `json:"slots"`
 	// Shards is ordered by id.
 	Shards []Shard `json:"shards"`
+	// Encrypted is whether the backup's files are encrypted. A Source sets it, because each format stores that in its own way.
+	Encrypted bool `json:"-"`
 }
 
 // Shard describes the snapshot of one shard.

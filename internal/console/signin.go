@@ -99,8 +99,22 @@ func (r *request) askToSignIn(cause error) {
 	redirect(r.w, link("sign-in", pairs("next", next)))
 }
 
+// signInPage also follows the link that `carillon cron` logs. No other token works in a link, or any site could sign a visitor in
+// under an identity of its choice.
 func signInPage(r *request) error {
-	return r.renderSignIn(http.StatusOK, signInForm{})
+	token := r.value("owner")
+	if token == "" {
+		return r.renderSignIn(http.StatusOK, signInForm{})
+	}
+	r.caller.authorization = []string{"Bearer " + token}
+	who, err := call(r, r.api.Access.WhoAmI, &v1.WhoAmIRequest{})
+	if err != nil && connect.CodeOf(err) != connect.CodeUnauthenticated {
+		return err
+	}
+	if who.GetIdentity() != access.Owner {
+		return r.renderSignIn(http.StatusUnauthorized, signInForm{Error: "This link is not valid. Each start of carillon cron logs a new one."})
+	}
+	return r.startSession(access.Session{Token: token, Expires: time.Now().Add(sessionLifetime)})
 }
 
 // renderSignIn responds with the sign-in page and the errors in form.

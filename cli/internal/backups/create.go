@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"math"
 	"os"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
+	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -32,7 +34,8 @@ func backupCreateCommand() *cmd.Command {
 		Description: "The backup has all jobs, executions, settings, access records and the audit log, but no events. Everything that\n" +
 			"was acknowledged before the command began is included. It needs the admin role with --read-payloads.\n\n" +
 			"The destination must be new or empty. A backup continues through the loss of a node; give several nodes in\n" +
-			"--addr so that it also survives the loss of the one that it calls. If it fails, its files are removed.",
+			"--addr so that it also survives the loss of the one that it calls. If it fails, its files are removed.\n\n" +
+			"A cluster that is encrypted at rest needs --encryption-key-file or --recipient.",
 		Examples: `# Back up to a new directory.
 			carillon backup create --to /backups/2026-01-31
 
@@ -42,6 +45,7 @@ func backupCreateCommand() *cmd.Command {
 			flags.String("to", "`LOCATION` of the new backup: a directory or s3://BUCKET/PREFIX").Required(),
 			backupKeyFlag,
 			flags.Strings("recipient", "Encrypt to this age public `KEY` (age1...) instead of with a key file; repeatable"),
+			flags.Bool("allow-unencrypted", "Write plaintext although the cluster is encrypted at rest"),
 			flags.String("rate", "Read at most this `SIZE` per second from the cluster, before compression; 0 means no limit").
 				DefaultText(cell.Size(defaultBackupRate)),
 		}, s3Flags()...),
@@ -71,13 +75,15 @@ func createBackup(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
+	if !keys.Encrypts() && !c.Bool("allow-unencrypted") {
+		if err := exportControl(ctx, c.Client, refuseEncryptedCluster); err != nil {
+			return err
+		}
+	}
 	run := &backupRun{client: c.Client, to: to, keys: keys, limiter: limiter, notices: c.Print.Notices}
 	manifest, err := run.create(ctx)
 	if err != nil {
 		return err
-	}
-	if run.clusterIsEncrypted && !keys.Encrypts() {
-		c.Print.Warnf("the cluster is encrypted at rest, but this backup is not; for an encrypted backup, pass --encryption-key-file or --recipient")
 	}
 	if _, err := c.Client.RecordBackup(ctx, &carillonv1.RecordBackupRequest{Time: timestamppb.New(manifest.Time)}); err != nil {
 		c.Print.Warnf("the backup is complete, but the cluster has not recorded it, so monitoring still shows the previous one: %v", err)
@@ -85,6 +91,14 @@ func createBackup(ctx context.Context, c *cmd.Call) error {
 	took := time.Since(began).Round(time.Millisecond)
 	report := CreateReport{summarizeBackup(to.String(), manifest), took.Seconds(), run.restarts}
 	return c.Print.Report(report, append(report.table(), []string{"duration", cell.Rounded(took)}))
+}
+
+func refuseEncryptedCluster(record *carillonv1.ControlRecord) error {
+	if backup.ShowsEncryptionAtRest(record) {
+		return errors.New("the cluster is encrypted at rest, but this backup would be plaintext; " +
+			"pass --encryption-key-file or --recipient, or --allow-unencrypted if you want plaintext")
+	}
+	return nil
 }
 
 // backupLimiter reads --rate. The limiter counts bytes, and allows one second's worth at once.

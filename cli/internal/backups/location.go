@@ -101,8 +101,8 @@ func openSource(c *cli.Context, keys archive.Keys) (full *archive.Reader, contin
 		}
 	}
 	if full.IgnoresKeys() {
-		output.NoticesOf(c).Warnf("a key was given, but the backup at %s is neither encrypted nor authenticated; "+
-			"if you created it with a key, it has been replaced", from)
+		return nil, nil, fmt.Errorf("a key was given, but the backup at %s is neither encrypted nor authenticated; if you created it with "+
+			"a key, it has been replaced; otherwise leave out --encryption-key-file and CARILLON_ENCRYPTION_KEY_FILE", from)
 	}
 	return full, nil, nil
 }

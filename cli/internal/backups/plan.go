@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -138,7 +136,7 @@ func explainPlan(print output.Notices, file string, plan restoreplan.Plan) error
 	lines := []string{
 		"", "Next steps:",
 		"  1. Copy the plan to each machine, and restore its part. Add the S3 flags that you used here,",
-		"     and --encryption-key-file if the archive is encrypted. To keep encryption at rest, add --data-encryption-key-file.",
+		"     and --encryption-key-file if the archive is encrypted. A cluster that was encrypted at rest needs --data-encryption-key-file.",
 	}
 	for _, n := range plan.Nodes {
 		if len(n.Shards) == 0 {
@@ -186,10 +184,7 @@ func restorePart(c *cli.Context, print *output.Printer) error {
 	report := restoredPart{restoredBackup{Data: c.String("data"), BackupID: plan.History, RecoveryPoint: plan.Time}, plan.ID(), own.Name}
 	if len(own.Shards) > 0 {
 		progress := newPercentage(print.Notices, "restoring")
-		report.RestoreResult, err = node.RestorePart(c.Context, point, plan, own.Name, node.RestoreOptions{
-			DataDir: report.Data, EncryptionKeyFile: c.String("data-encryption-key-file"),
-			Logger: print.Logger(slog.LevelWarn), Exit: os.Exit, Progress: progress.set,
-		})
+		report.RestoreResult, err = node.RestorePart(c.Context, point, plan, own.Name, restoreOptions(c, print, progress.set))
 		progress.bar.Clear()
 		if err != nil {
 			return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", progress.shown)

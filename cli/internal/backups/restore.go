@@ -32,6 +32,7 @@ func restoreCommand() *cmd.Command {
 			"The new cluster is in quarantine: reads work, but nothing fires until 'carillon backup release'.\n\n" +
 			"An archive is restored to the time that --at names, with its events and its consumers' checkpoints. To restore\n" +
 			"it onto several nodes at once, write a plan with --nodes and --write-plan, and run --plan on each machine.\n\n" +
+			"A cluster that was encrypted at rest needs --data-encryption-key-file.\n\n" +
 			"If the restore fails or is interrupted, no node starts on the directory. Run the command again. The restore of an\n" +
 			"archive then continues where it stopped, with the time that it first chose.",
 		Examples: `# Restore a backup, start the node, and see what fell due since the backup.
@@ -47,15 +48,17 @@ func restoreCommand() *cmd.Command {
 			carillon backup restore --from s3://backups/prod --at latest --nodes n1,n2,n3 --write-plan plan.json
 			carillon backup restore --plan plan.json --name n2 --data /var/lib/carillon
 
-			# Restore an encrypted backup from S3 into 64 shards.
-			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key --data /var/lib/carillon --shards 64`,
-		Sections: []cmd.Section{{Heading: cmd.Common, Names: "from data at encryption-key-file"}},
+			# Restore the backup of an encrypted cluster from S3 into 64 shards.
+			carillon backup restore --from s3://backups/carillon/2026-01-31 --encryption-key-file backup.key \
+			--data /var/lib/carillon --data-encryption-key-file data.key --shards 64`,
+		Sections: []cmd.Section{{Heading: cmd.Common, Names: "from data at encryption-key-file data-encryption-key-file"}},
 		Flags: slices.Concat([]flags.Flag{
 			fromFlag, historyFlag, backupKeyFlag, atFlag,
 			flags.String("data", "New or empty data `DIRECTORY`"),
 			flags.Int("shards", "`NUMBER` of shards of the new cluster, from 1 to 1024; drops events and turns automatic splits off").
 				DefaultText("as in the backup"),
 			flags.String("data-encryption-key-file", "Encrypt the data directory with the key in `FILE`, for 'serve --encryption-key-file'"),
+			flags.Bool("allow-unencrypted", "Write a plaintext data directory although the old cluster was encrypted at rest"),
 		}, planFlags(), s3Flags()),
 		Action: cmd.Offline(runRestoreForm),
 	}
@@ -80,10 +83,7 @@ func restoreBackup(c *cli.Context, print *output.Printer) error {
 		return err
 	}
 	progress := newPercentage(print.Notices, "restoring")
-	result, err := restore(node.RestoreOptions{
-		DataDir: c.String("data"), Shards: c.Int("shards"), EncryptionKeyFile: c.String("data-encryption-key-file"),
-		Logger: print.Logger(slog.LevelWarn), Exit: os.Exit, Progress: progress.set,
-	})
+	result, err := restore(restoreOptions(c, print, progress.set))
 	progress.bar.Clear()
 	if err != nil {
 		return exit.WithProgress(err, "%d%% was restored; run the command again before starting a node on the directory", progress.shown)
@@ -94,6 +94,14 @@ func restoreBackup(c *cli.Context, print *output.Printer) error {
 		return err
 	}
 	return explainRestore(print.Notices, report)
+}
+
+func restoreOptions(c *cli.Context, print *output.Printer, progress func(done, total uint64)) node.RestoreOptions {
+	return node.RestoreOptions{
+		DataDir: c.String("data"), Shards: c.Int("shards"),
+		EncryptionKeyFile: c.String("data-encryption-key-file"), AllowUnencrypted: c.Bool("allow-unencrypted"),
+		Logger: print.Logger(slog.LevelWarn), Exit: os.Exit, Progress: progress,
+	}
 }
 
 // openRestorable opens the source that the flags name, and checks that the key decrypts it. It returns the function that restores it.

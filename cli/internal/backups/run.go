@@ -41,8 +41,6 @@ type backupRun struct {
 	bytesRead  uint64
 	shardsRead int
 	restarts   int
-	// clusterIsEncrypted is known once the control records have been read.
-	clusterIsEncrypted bool
 }
 
 // create writes a complete backup, or removes what it has written.
@@ -81,7 +79,8 @@ func (r *backupRun) copyCluster(ctx context.Context, w *archive.Writer, layout *
 		r.progress.Advance(1)
 	}
 	// The control records come last, so that no shard has a newer version of a setting than they do.
-	if err := w.WriteControl(ctx, func(add func(*carillonv1.ControlRecord) error) error { return r.exportControl(ctx, add) }); err != nil {
+	err := w.WriteControl(ctx, func(add func(*carillonv1.ControlRecord) error) error { return exportControl(ctx, r.client, add) })
+	if err != nil {
 		return archive.Manifest{}, fmt.Errorf("back up the control records: %w", err)
 	}
 	after, err := r.client.GetBackupLayout(ctx, &carillonv1.GetBackupLayoutRequest{})
@@ -157,13 +156,13 @@ func (r *backupRun) pace(ctx context.Context, bytes int) error {
 	return nil
 }
 
-func (r *backupRun) exportControl(ctx context.Context, add func(*carillonv1.ControlRecord) error) error {
-	for page, err := range paging.Pages(ctx, r.client.ExportControlRecords, &carillonv1.ExportControlRecordsRequest{}) {
+// exportControl calls add for each of the cluster's control records.
+func exportControl(ctx context.Context, api *client.Client, add func(*carillonv1.ControlRecord) error) error {
+	for page, err := range paging.Pages(ctx, api.ExportControlRecords, &carillonv1.ExportControlRecordsRequest{}) {
 		if err != nil {
 			return err
 		}
 		for _, record := range page.Records {
-			r.clusterIsEncrypted = r.clusterIsEncrypted || backup.ShowsEncryptionAtRest(record)
 			if err := add(record); err != nil {
 				return err
 			}

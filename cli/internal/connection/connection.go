@@ -129,6 +129,7 @@ func Resolve(c *cli.Context) (Settings, error) {
 		n.Addr = own
 	}
 	n.Tenant = cmp.Or(n.Tenant, DefaultTenant)
+	n.useOwnerToken()
 	return n, err
 }
 

@@ -1,11 +1,13 @@
 package crontab
 
 import (
-	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -24,7 +26,7 @@ const embedded = "embedded server:"
 var embeddedFlags = []flags.Flag{
 	flags.String("data", "Data `DIRECTORY`").Default(node.DefaultConfig().DataDir).In(embedded),
 	flags.String("listen", "`ADDRESS` of the console and the API, as host:port").Default(node.DefaultConfig().Listen).In(embedded),
-	flags.Bool("insecure", "Allow a non-loopback address without TLS or authentication").In(embedded),
+	flags.Bool("insecure", "Allow a non-loopback address without TLS").In(embedded),
 	flags.String("config", "Read further settings of 'carillon serve' from this YAML `FILE`").In(embedded),
 }
 
@@ -60,19 +62,23 @@ func withServer(ctx context.Context, c *cli.Context, settings connection.Setting
 	if isRemote(c) {
 		return use(ctx, server{Settings: settings})
 	}
+	log, err := flags.NewLogger(c)
+	if err != nil {
+		return err
+	}
 	ctx, failed := context.WithCancel(ctx)
 	defer failed()
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	ready, ended := make(chan server, 1), make(chan error, 1)
 	go func() {
 		defer failed()
-		ended <- serve.Embed(serving, serveArgs(c), c.App.ErrWriter, func(address string, config node.Config) {
+		ended <- serve.Embed(serving, serveArgs(c), rand.Text(), c.App.ErrWriter, func(address string, config node.Config) {
 			ready <- server{embeddedSettings(settings, address, config.Security), filepath.Join(config.DataDir, "notifications")}
 		})
 	}()
-	var err error
 	select {
 	case at := <-ready:
+		defer at.admitOwner(log)()
 		err = use(ctx, at)
 	case <-ctx.Done():
 	}
@@ -100,7 +106,7 @@ func serveArgs(c *cli.Context) []string {
 	return args
 }
 
-// embeddedSettings adds the address of an embedded server to settings, and its admin token unless they have another.
+// embeddedSettings adds the address of an embedded server to settings, and its owner's token.
 func embeddedSettings(settings connection.Settings, address string, security node.Security) connection.Settings {
 	if host, port, _ := net.SplitHostPort(address); net.ParseIP(host).IsUnspecified() {
 		address = net.JoinHostPort("127.0.0.1", port)
@@ -108,10 +114,20 @@ func embeddedSettings(settings connection.Settings, address string, security nod
 	if settings.Addr = "http://" + address; security.TLSCertFile != "" {
 		settings.Addr = "https://" + address
 	}
-	if settings.Token == "" {
-		settings.TokenFile = cmp.Or(settings.TokenFile, security.AdminTokenFile)
-	}
+	settings.Token, settings.TokenFile, settings.PlaintextToken = security.OwnerToken, "", true // the token does not leave this host
 	return settings
+}
+
+// admitOwner lets the user's browser and other commands use an embedded server, until revoke is called.
+func (s server) admitOwner(log *slog.Logger) (revoke func()) {
+	log.Info("sign in to the console with this link, and keep it private", "link", s.consoleURL()+"sign-in?owner="+s.Token)
+	_, hostPort, _ := strings.Cut(s.Addr, "://")
+	path, err := connection.SaveOwnerToken(hostPort, s.Token)
+	if err != nil {
+		log.Warn("cannot save the token for your other carillon commands; give them the end of the sign-in link in CARILLON_TOKEN", "error", err)
+		return func() {}
+	}
+	return func() { _ = os.Remove(path) } // the token ends with the server anyway
 }
 
 // consoleURL returns the address of the console on the first server.

@@ -9,7 +9,7 @@ import (
 )
 
 // securityFlags returns the flags of serve that set node.Security.
-func securityFlags() []flags.Flag {
+func securityFlags(d node.Security) []flags.Flag {
 	const category = "security:"
 	text := func(name, usage string) flags.Flag {
 		return flags.String(name, usage).In(category)
@@ -22,8 +22,9 @@ func securityFlags() []flags.Flag {
 		text("tls-key", "PEM `FILE` with the private key of --tls-cert; reloaded when it changes"),
 		text("tls-client-ca", "PEM `FILE` with the authorities whose client certificates identify callers"),
 		text("admin-token-file", "`FILE` with a bearer token that has every permission; a new cluster then enforces authentication"),
-		flags.Duration("max-access-staleness", "Refuse tokens and bindings after this `DURATION` without the control plane, except for a failover").
-			DefaultText("no limit").In(category),
+		flags.Duration("max-access-staleness",
+			"Refuse tokens and bindings after this `DURATION` without the control plane, except for a failover; 0 means no limit").
+			Default(d.MaxAccessStaleness).In(category),
 		text("oidc-issuer", "`URL` of an OpenID Connect provider whose tokens identify callers"),
 		text("oidc-audience", "`AUDIENCE` that the provider's tokens must be issued for"),
 		text("oidc-ca", "PEM `FILE` with the authorities that verify the provider's certificate; reloaded (default: the system's)"),
@@ -37,6 +38,8 @@ func securityFlags() []flags.Flag {
 			In(category),
 		text("console-url", "`URL` at which browsers reach the console, such as https://jobs.example.com/console/"),
 		text("encryption-key-file", "`FILE` with the key that encrypts the stored jobs"),
+		flags.Bool("allow-unencrypted", "Let this node join encrypted nodes without --encryption-key-file, and store their jobs as plaintext").
+			In(category),
 		rate("rate-limit-address", "IP address"),
 		rate("rate-limit-identity", "identity"),
 		rate("rate-limit-tenant", "tenant"),
@@ -54,7 +57,7 @@ func securityConfig(c *cli.Context) (node.Security, error) {
 		OIDCClientID: c.String("oidc-client-id"), OIDCClientSecretFile: c.String("oidc-client-secret-file"),
 		OIDCParams: c.StringSlice("oidc-param"), MaxAccessStaleness: c.Duration("max-access-staleness"),
 		AddressRate: c.Int("rate-limit-address"), IdentityRate: c.Int("rate-limit-identity"), TenantRate: c.Int("rate-limit-tenant"),
-		TrustedProxies: c.StringSlice("trusted-proxy"), ConsoleURL: c.String("console-url"),
+		TrustedProxies: c.StringSlice("trusted-proxy"), ConsoleURL: c.String("console-url"), AllowUnencrypted: c.Bool("allow-unencrypted"),
 	}
 	for _, text := range c.StringSlice("oidc-extra-issuer") {
 		issuer, err := node.ParseExtraIssuer(text)

@@ -20,12 +20,12 @@ import (
 )
 
 // Command declares the serve command.
-func Command() *cmd.Command { return command(func(string, node.Config) {}) }
+func Command() *cmd.Command { return command("", func(string, node.Config) {}) }
 
 // Embed runs the serve command with the given arguments in this process, until ctx ends. It calls ready, which must not block, when the
-// node accepts calls.
-func Embed(ctx context.Context, args []string, stderr io.Writer, ready func(address string, config node.Config)) error {
-	return runCommand(ctx, command(ready), args, stderr)
+// node accepts calls. ownerToken is that of node.Security.
+func Embed(ctx context.Context, args []string, ownerToken string, stderr io.Writer, ready func(address string, config node.Config)) error {
+	return runCommand(ctx, command(ownerToken, ready), args, stderr)
 }
 
 func runCommand(ctx context.Context, serve *cmd.Command, args []string, stderr io.Writer) error {
@@ -34,7 +34,7 @@ func runCommand(ctx context.Context, serve *cmd.Command, args []string, stderr i
 	return app.RunContext(ctx, append([]string{app.Name, "serve"}, args...))
 }
 
-func command(ready func(address string, config node.Config)) *cmd.Command {
+func command(ownerToken string, ready func(address string, config node.Config)) *cmd.Command {
 	d := node.DefaultConfig()
 	sizes, clock, cluster := "memory:", "clock:", "cluster:"
 	return &cmd.Command{
@@ -82,7 +82,7 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 				Default(d.SnapshotRateBytes).In(cluster),
 			flags.Int64("catch-up-log-bytes", "Keep up to this many `BYTES` of log on disk for replicas that are catching up from a snapshot").
 				Default(d.CatchUpLogBytes).In(cluster),
-			flags.Bool("insecure", "Allow a non-loopback address without TLS or enforced authentication, and any host name or origin"),
+			flags.Bool("insecure", "Allow a non-loopback address without TLS or enforced authentication"),
 			flags.Strings("cors-origin", "Allow browser requests from this `ORIGIN` (CORS); repeatable"),
 			flags.Strings("allowed-host", "Accept requests for this host `NAME` in addition to localhost, such as a reverse proxy's name; repeatable"),
 			flags.Int("shards", "Create a new cluster with this `NUMBER` of shards and automatic splits off; an existing cluster is not changed").
@@ -118,17 +118,18 @@ func command(ready func(address string, config node.Config)) *cmd.Command {
 				Default(d.ClockHold).In(clock),
 			flags.String("virtual-clock", "For development: use a virtual clock that starts at this `TIME` and moves only with 'carillon clock advance' or 'set'").
 				In(clock),
-		}, securityFlags(), archiveFlags(d.Archive))),
+		}, securityFlags(d.Security), archiveFlags(d.Archive))),
 		Customize:    withSettings,
-		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error { return run(c, ready) }),
+		UntilStopped: true, Action: cmd.Plain(func(c *cli.Context) error { return run(c, ownerToken, ready) }),
 	}
 }
 
-func run(c *cli.Context, ready func(address string, config node.Config)) error {
+func run(c *cli.Context, ownerToken string, ready func(address string, config node.Config)) error {
 	config, err := nodeConfig(c)
 	if err != nil {
 		return err
 	}
+	config.Security.OwnerToken = ownerToken
 	defer outliveTheLogReader()()
 	log := newLogQueue(c.App.ErrWriter)
 	go log.run(config.Logger)

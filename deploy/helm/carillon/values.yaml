@@ -126,7 +126,7 @@ backup:
   # The values below also apply to the restore and rescue Jobs.
   # An existing PersistentVolumeClaim to mount at /backups.
   claimName: ""
-  # Encrypt and decrypt backups with the credentials Secret's key backup-key.
+  # Encrypt and decrypt backups with the credentials Secret's key backup-key. With credentials.encryption, it is required.
   encryption: false
   # Default: that of the nodes.
   serviceAccountName: ""

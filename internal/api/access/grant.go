@@ -149,6 +149,9 @@ func matches(patterns []string, name string) bool {
 	return false
 }
 
+// Owner is the name of the user who runs a server that is embedded in `carillon cron`.
+const Owner = "owner"
+
 // Principal is an authenticated caller.
 type Principal struct {
 	// Name identifies the caller in the audit log, in rate limits and as the owner of claims and tasks. It starts with the source of
@@ -175,6 +178,11 @@ func (pr *Principal) Allows(p Permission, tenant, queue string) bool {
 // AllowsAsProducer is Allows for producer grants only. What a producer does with its own jobs is routine, and is not audited.
 func (pr *Principal) AllowsAsProducer(p Permission, tenant, queue string) bool {
 	return slices.ContainsFunc(pr.Grants, func(g Grant) bool { return g.Role == Producer && g.allows(p, tenant, queue) })
+}
+
+// NamesQueue reports whether a grant to read names the queue or a prefix of it, as opposed to covering all queues.
+func (pr *Principal) NamesQueue(queue string) bool {
+	return slices.ContainsFunc(pr.Grants, func(g Grant) bool { return !matches(g.Queues, All) && g.allows(Read, Any, queue) })
 }
 
 // Unrestricted returns a grant that allows everything.

@@ -67,6 +67,7 @@ func (r *Reader) IgnoresKeys() bool {
 func (r *Reader) Description() backup.Description {
 	d := r.manifest.Description
 	d.Slots, d.Shards = slices.Clone(d.Slots), slices.Clone(d.Shards)
+	d.Encrypted = r.manifest.Encryption != Unencrypted
 	return d
 }
 

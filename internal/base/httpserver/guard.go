@@ -15,9 +15,6 @@ import (
 	"github.com/rs/cors"
 )
 
-// AnyHost, among the hosts of Guard, allows every host name.
-const AnyHost = "*"
-
 // Guard returns 403 to requests that a web page may have made without the operator's consent, and passes the others to next.
 //
 // A page can reach a loopback server in two ways. It can send a request to the server's address, which the browser marks
@@ -25,16 +22,15 @@ const AnyHost = "*"
 // be a loopback name or one of hosts, whose ports are ignored, and a request from another origin must match origins, which
 // may contain wildcards as for CORS.
 func Guard(next http.Handler, hosts, origins []string) http.Handler {
-	return GuardSite(next, hosts, origins, func(*http.Request) bool { return false }, "")
+	never := func(*http.Request) bool { return false }
+	return GuardSite(next, hosts, origins, never, never, "")
 }
 
 // GuardSite is Guard for a server that has pages of its own, which isPage recognizes. Other sites may link to those pages. Their forms
 // are also accepted behind a proxy that changes Host, if the browser reports that they come from the same origin, or if they come
-// from pageOrigin, which may be empty.
-func GuardSite(next http.Handler, hosts, origins []string, isPage func(*http.Request) bool, pageOrigin string) http.Handler {
-	g := &guard{
-		next: next, isPage: isPage, pageOrigin: pageOrigin, anyHost: slices.Contains(hosts, AnyHost), anyOrigin: slices.Contains(origins, "*"),
-	}
+// from pageOrigin, which may be empty. The requests that anyHost accepts may name any host.
+func GuardSite(next http.Handler, hosts, origins []string, anyHost, isPage func(*http.Request) bool, pageOrigin string) http.Handler {
+	g := &guard{next: next, isPage: isPage, pageOrigin: pageOrigin, anyHost: anyHost, anyOrigin: slices.Contains(origins, "*")}
 	for _, host := range hosts {
 		g.hosts = append(g.hosts, hostName(host))
 	}
@@ -50,7 +46,7 @@ type guard struct {
 	pageOrigin string
 	hosts      []string
 	origins    *cors.Cors
-	anyHost    bool
+	anyHost    func(*http.Request) bool
 	anyOrigin  bool
 }
 
@@ -67,7 +63,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // refusal returns why a request is refused and how to allow it, or "" if it is allowed.
 func (g *guard) refusal(r *http.Request) string {
-	if name := hostName(r.Host); !g.anyHost && !isLocal(name) && !slices.Contains(g.hosts, name) {
+	if name := hostName(r.Host); !isLocal(name) && !slices.Contains(g.hosts, name) && !g.anyHost(r) {
 		return fmt.Sprintf("the host name %.255q is not allowed; call the server as localhost, or start it with --allowed-host %.255s",
 			name, name)
 	}
@@ -176,6 +172,16 @@ func isLocal(name string) bool {
 	}
 	addr, err := netip.ParseAddr(name)
 	return err == nil && (addr.IsLoopback() || addr.IsUnspecified())
+}
+
+// CannotBeRebound reports whether r cannot come from a page that has made its own DNS name resolve to the server. Nobody can register
+// an IP address or a name without a dot, such as a container's. And browsers send Origin with every method but GET and HEAD.
+func CannotBeRebound(r *http.Request) bool {
+	name := hostName(r.Host)
+	if _, err := netip.ParseAddr(name); err == nil || !strings.Contains(name, ".") {
+		return true
+	}
+	return r.Method != http.MethodGet && r.Method != http.MethodHead && r.Header.Get("Origin") == ""
 }
 
 var dnsName = regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$`)

@@ -85,7 +85,7 @@ func TestAllowedHostsAreNamesOrAddresses(t *testing.T) {
 
 func TestGuardLetsOtherSitesLinkToPagesAndNothingMore(t *testing.T) {
 	isPage := func(r *http.Request) bool { return r.URL.Path == "/page" }
-	guard := GuardSite(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil, nil, isPage, "http://public.example")
+	guard := GuardSite(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil, nil, CannotBeRebound, isPage, "http://public.example")
 	for _, c := range []struct {
 		name, method, url, origin, site, mode, dest string
 		isAllowed                                   bool

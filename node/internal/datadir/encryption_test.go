@@ -250,25 +250,28 @@ func TestABadKeyFileIsRefusedWithoutQuotingIt(t *testing.T) {
 	}
 }
 
-func TestAnUnsafeKeyFileCausesWarnings(t *testing.T) {
+func TestAKeyFileInTheDataDirectoryIsRefusedAndAPublicOneCausesAWarning(t *testing.T) {
 	file := keyFile(t, oldKey)
-	warnings := func(dataDir string) string {
+	check := func(dataDir string) (string, error) {
 		var log strings.Builder
 		loaded, err := LoadKeyFile(file.path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		loaded.WarnIfUnsafe(dataDir, slog.New(slog.NewTextHandler(&log, nil)))
-		return log.String()
+		err = loaded.CheckLocation(dataDir, slog.New(slog.NewTextHandler(&log, nil)))
+		return log.String(), err
 	}
-	if got := warnings(t.TempDir()); got != "" {
-		t.Errorf("a private file elsewhere: %s", got)
+	if log, err := check(t.TempDir()); log != "" || err != nil {
+		t.Errorf("a private file elsewhere: %s, %v", log, err)
+	}
+	if _, err := check(filepath.Dir(file.path)); !strings.Contains(fmt.Sprint(err), "inside the data directory") {
+		t.Errorf("a file in the data directory: %v", err)
 	}
 	if err := os.Chmod(file.path, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if got := warnings(filepath.Dir(file.path)); !strings.Contains(got, "chmod 600") || !strings.Contains(got, "inside the data directory") {
-		t.Errorf("a public file in the data directory: %s", got)
+	if log, err := check(t.TempDir()); !strings.Contains(log, "chmod 600") || err != nil {
+		t.Errorf("a public file: %s, %v", log, err)
 	}
 }
 

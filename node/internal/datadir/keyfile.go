@@ -124,15 +124,16 @@ func (f KeyFile) IDs() []string {
 	return ids
 }
 
-// WarnIfUnsafe logs a warning if the way the file is kept defeats the encryption of dataDir.
-func (f KeyFile) WarnIfUnsafe(dataDir string, logger *slog.Logger) {
-	if f.exposed {
-		logger.Warn("every user of this machine can read the encryption key; restrict the file with chmod 600", "file", f.path)
-	}
+// CheckLocation refuses a key file inside dataDir, which would defeat the encryption. It warns of one that every user can read.
+func (f KeyFile) CheckLocation(dataDir string, logger *slog.Logger) error {
 	dir, dirErr := filepath.Abs(dataDir)
 	file, fileErr := filepath.Abs(f.path)
 	if f.path != "" && dirErr == nil && fileErr == nil && strings.HasPrefix(file, dir+string(filepath.Separator)) {
-		logger.Warn("the encryption key is inside the data directory, so every copy of the directory includes it; move it elsewhere",
-			"file", f.path)
+		return fmt.Errorf("encryption-key-file: %s is inside the data directory, so every copy of the directory would include the key; "+
+			"move it elsewhere", f.path)
 	}
+	if f.exposed {
+		logger.Warn("every user of this machine can read the encryption key; restrict the file with chmod 600", "file", f.path)
+	}
+	return nil
 }

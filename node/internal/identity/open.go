@@ -175,7 +175,7 @@ func foundersOf(v *snapshot) (stores []string) {
 func (s *Store) checkMode() error {
 	mode := s.current.Load().mode.Mode
 	switch {
-	case mode == access.Enforce:
+	case mode == access.Enforce, s.cfg.OwnerToken != "":
 	case s.cfg.MustEnforce:
 		return fmt.Errorf("other machines can reach this node, which needs enforced authentication, but the cluster's mode is %s; "+
 			"start with --insecure and --admin-token-file, run `carillon auth mode enforce`, and then remove --insecure", mode)

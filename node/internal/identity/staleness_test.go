@@ -8,7 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 
-func TestUnconfirmedRecordsRaiseAnAlarmAndExpireOnRequest(t *testing.T) {
+func TestUnconfirmedRecordsRaiseAnAlarmAndExpireAtTheLimit(t *testing.T) {
 	for _, limit := range []time.Duration{0, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1)

@@ -59,6 +59,8 @@ type Config struct {
 	HasAdminToken bool
 	// MustEnforce makes Open fail unless the mode is enforce, and keeps this node enforcing afterwards.
 	MustEnforce bool
+	// OwnerToken, if set, identifies access.Owner, and makes this node enforce whatever the mode is.
+	OwnerToken string
 	// MaxStaleness is how long the records stay valid without the control plane. Zero means no limit.
 	MaxStaleness time.Duration
 	// WrappingKeys encrypt the stored signing key, and each of them can decrypt it. Without any, it is stored in the clear.
@@ -97,7 +99,7 @@ type view struct {
 
 // Mode returns the mode that applies on this node.
 func (s *Store) Mode() access.Mode {
-	if s.cfg.MustEnforce {
+	if s.cfg.MustEnforce || s.cfg.OwnerToken != "" {
 		return access.Enforce
 	}
 	return s.current.Load().mode.Mode
@@ -106,7 +108,7 @@ func (s *Store) Mode() access.Mode {
 // SigningKey implements the method of access.Authenticator.
 func (s *Store) SigningKey() []byte {
 	v := s.current.Load()
-	if v.mode.Mode == access.Off && s.hasOldNode.Load() && !s.cfg.MustEnforce {
+	if s.Mode() == access.Off && s.hasOldNode.Load() {
 		return nil
 	}
 	return v.signingKey

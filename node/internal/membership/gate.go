@@ -17,6 +17,7 @@ type probe struct {
 	Name      string
 	StoreUUID string
 	PeersHash string
+	Encrypted bool
 }
 
 // response is the result of probing a peer. Err is set if the peer did not respond.

@@ -74,11 +74,10 @@ func (m *Member) passGate(ctx context.Context) (admitted, error) {
 
 // probePeers probes all peers concurrently and applies the start gate to their responses.
 func (m *Member) probePeers(ctx context.Context) decision {
-	peers := slices.DeleteFunc(slices.Clone(m.cfg.Peers), func(p Peer) bool { return p.Name == m.cfg.Name })
-	if len(m.cfg.Join) > 0 {
-		peers = m.joinCandidates()
+	responses := shard.All(ctx, m.candidates(), m.probePeer)
+	if err := m.refuseUnencrypted(responses); err != nil {
+		return decision{Refuse: err}
 	}
-	responses := shard.All(ctx, peers, m.probePeer)
 	if len(m.cfg.Join) > 0 {
 		return decideJoin(responses)
 	}
@@ -104,8 +103,12 @@ func (m *Member) laterNodes() (later []Peer) {
 	return later
 }
 
-// joinCandidates returns the nodes in --join and those that this store has recorded, because the former may no longer exist.
-func (m *Member) joinCandidates() (peers []Peer) {
+// candidates returns the other nodes in --peers. With --join, it returns the nodes in that flag and those that this store has recorded,
+// because the former may no longer exist.
+func (m *Member) candidates() (peers []Peer) {
+	if len(m.cfg.Join) == 0 {
+		return slices.DeleteFunc(slices.Clone(m.cfg.Peers), func(p Peer) bool { return p.Name == m.cfg.Name })
+	}
 	addrs := slices.Clone(m.cfg.Join)
 	for _, s := range m.guard.known {
 		addrs = append(addrs, s.Addr)
@@ -130,6 +133,7 @@ func (m *Member) probePeer(ctx context.Context, p Peer) response {
 	}
 	return response{Peer: p, Probe: probe{
 		ClusterID: res.GetClusterId(), Name: res.GetName(), StoreUUID: res.GetStoreUuid(), PeersHash: res.GetPeersHash(),
+		Encrypted: res.GetEncrypted(),
 	}}
 }
 

@@ -41,6 +41,8 @@ type Config struct {
 	AutoSplit  bool
 	EtcdSocket string
 	InMemory   bool
+	// Encrypted is whether the data directory is encrypted. AllowUnencrypted lets a new one that is not join nodes whose directories are.
+	Encrypted, AllowUnencrypted bool
 	// Unregistered describes the shards that the store brings into its cluster at this start.
 	Unregistered hosted.Unregistered
 	// MayLackHome is set if the store has a copy of the control plane, and must be able to start while the home region is unreachable.

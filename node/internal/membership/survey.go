@@ -244,7 +244,7 @@ func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*c
 	res := &clusterv1.ProbeResponse{
 		Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Formed: ident.Formed,
 		Boot: ident.Boots, BootId: ident.BootID, Version: dg.cfg.Version, Address: dg.cfg.Address,
-		History: dg.Announcement(nil, true),
+		History: dg.Announcement(nil, true), Encrypted: dg.cfg.Encrypted,
 	}
 	if dg.inCluster.Load() {
 		res.ClusterId = ident.ClusterID

@@ -3,6 +3,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -18,23 +19,31 @@ func CheckControl(records []*carillonv1.ControlRecord) error {
 	return err
 }
 
-// readRecords sets r.records to those of the new cluster, and warns of the protections that it loses.
+// readRecords sets r.records to those of the old cluster.
 func (r *restorer) readRecords(ctx context.Context) (err error) {
 	var records []*carillonv1.ControlRecord
 	if err := r.source.ReadControl(ctx, func(c *carillonv1.ControlRecord) error { records = append(records, c); return nil }); err != nil {
 		return err
 	}
-	if r.records, err = recovery.DecodeRecords(records); err != nil {
-		return err
-	}
+	r.records, err = recovery.DecodeRecords(records)
+	return err
+}
+
+// keepProtections sets the protections in r.records to those of the new cluster. It refuses to drop the encryption at rest, unless
+// that is allowed.
+func (r *restorer) keepProtections() error {
+	const remedy = "pass --data-encryption-key-file, or --allow-unencrypted if you want plaintext"
 	settings, encrypts := &r.records.Cluster, r.EncryptionKeyFile != ""
+	switch {
+	case encrypts || r.AllowUnencrypted:
+	case settings.Encrypted:
+		return errors.New("the old cluster was encrypted at rest, but this restore would write plaintext; " + remedy)
+	case !settings.AreKnown && r.backup.Encrypted:
+		return errors.New("this backup is encrypted, and too old to record whether its cluster was encrypted at rest; " + remedy)
+	}
 	if !settings.AreKnown {
 		r.Logger.Warn("this backup is too old to record the cluster's protections; if it had regions, run 'carillon region set' before you " +
 			"start the standby nodes; encryption at rest needs --data-encryption-key-file, and a continuous backup needs 'serve --archive-to'")
-	}
-	if settings.Encrypted && !encrypts {
-		r.Logger.Warn("the old cluster was encrypted at rest, but this restore writes plaintext, which 'serve --encryption-key-file' refuses; " +
-			"to keep the encryption, interrupt it and add --data-encryption-key-file, or run 'carillon encryption enable' afterwards")
 	}
 	settings.AreKnown, settings.Encrypted = true, encrypts
 	settings.ArchiveTo = cmp.Or(settings.ArchiveTo, r.source.archiveTarget().Location)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -43,6 +44,7 @@ type Point struct {
 func (p *Point) Description() backup.Description {
 	h, at, slots := p.Catalog.History, time.UnixMilli(p.Plan.TimeMS).UTC(), p.Plan.Map.Slots()
 	d := backup.Description{ID: h.ID, ClusterID: h.ClusterID, ServerVersion: h.ServerVersion, Time: at, Slots: slots[:]}
+	d.Encrypted = slices.ContainsFunc(p.Catalog.Bases, func(b archive.Base) bool { return b.Encryption != archive.Unencrypted })
 	for _, id := range p.Plan.Map.Shards() {
 		d.Shards = append(d.Shards, backup.Shard{ID: id, Time: at})
 	}

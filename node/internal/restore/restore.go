@@ -36,6 +36,8 @@ type Options struct {
 	Shards int
 	// EncryptionKeyFile, if set, encrypts the new data directory. It is not the backup's key.
 	EncryptionKeyFile string
+	// AllowUnencrypted restores a cluster that was encrypted at rest although EncryptionKeyFile is not set.
+	AllowUnencrypted bool
 	// Progress is required. It is called often, but not concurrently, with how many of total steps are done.
 	Progress func(done, total uint64)
 	// Logger is required.
@@ -99,9 +101,16 @@ func Run(ctx context.Context, source Source, options Options) (_ Result, err err
 	if err != nil {
 		return Result{}, err
 	}
-	keys.WarnIfUnsafe(r.DataDir, r.Logger)
-	// The warnings precede the first write. An error waits until the directory is marked, so that no node starts on it.
+	if err := keys.CheckLocation(r.DataDir, r.Logger); err != nil {
+		return Result{}, err
+	}
+	// Warnings and refusals precede the first write. Damage is reported once the directory is marked, so that no node starts on it.
 	unreadable := r.readRecords(ctx)
+	if unreadable == nil {
+		if err := r.keepProtections(); err != nil {
+			return Result{}, err
+		}
+	}
 	if r.dir, err = source.begin(r); err != nil {
 		return Result{}, err
 	}

@@ -132,7 +132,7 @@ func (l *earlyLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestLostProtectionsAreAnnouncedBeforeAnythingIsWritten(t *testing.T) {
+func TestLostProtectionsAreRefusedOrAnnouncedBeforeAnythingIsWritten(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte(strings.Repeat("1", 64)), 0o600); err != nil {
 		t.Fatal(err)
@@ -140,19 +140,43 @@ func TestLostProtectionsAreAnnouncedBeforeAnythingIsWritten(t *testing.T) {
 	encrypted := &carillonv1.ControlRecord{
 		Kind: carillonv1.ControlRecordKind_CONTROL_RECORD_KIND_CLUSTER_SETTING, Name: "encryption", Value: []byte(`{"at_rest":true}`),
 	}
+	plain := &carillonv1.ControlRecord{Kind: encrypted.Kind, Name: encrypted.Name, Value: []byte(`{}`)}
 	for _, c := range []struct {
-		record    *carillonv1.ControlRecord
-		key, want string
-	}{{nil, "", "too old to record"}, {encrypted, "", "writes plaintext"}, {encrypted, key, ""}} {
+		record                       *carillonv1.ControlRecord
+		hasEncryptedFiles, isAllowed bool
+		key, want, refusal           string
+	}{
+		{want: "too old to record"},
+		{hasEncryptedFiles: true, refusal: "this backup is encrypted"},
+		{hasEncryptedFiles: true, isAllowed: true, want: "too old to record"},
+		{record: encrypted, refusal: "would write plaintext"},
+		{record: encrypted, isAllowed: true},
+		{record: encrypted, key: key},
+		{record: plain, hasEncryptedFiles: true},
+	} {
 		log := &earlyLog{dir: filepath.Join(t.TempDir(), "data")}
 		options := optionsFor(log.dir)
-		options.EncryptionKeyFile, options.Logger = c.key, slog.New(slog.NewTextHandler(log, nil))
-		_, err := Run(t.Context(), Full(oneShard{record: c.record}), options)
-		if err != nil {
+		options.EncryptionKeyFile, options.AllowUnencrypted, options.Logger = c.key, c.isAllowed, slog.New(slog.NewTextHandler(log, nil))
+		_, err := Run(t.Context(), Full(describedAs{oneShard{record: c.record}, c.hasEncryptedFiles}), options)
+		if _, missing := os.Stat(log.dir); c.refusal != "" && (err == nil || !strings.Contains(err.Error(), c.refusal) || missing == nil) {
+			t.Errorf("%+v: got %v, and for the directory %v", c, err, missing)
+		} else if c.refusal == "" && err != nil {
 			t.Fatal(err)
 		}
 		if !strings.Contains(log.text, c.want) || c.want == "" && log.text != "" {
 			t.Errorf("the log is %q, want %q", log.text, c.want)
 		}
 	}
+}
+
+// describedAs says whether a backup's files are encrypted.
+type describedAs struct {
+	oneShard
+	isEncrypted bool
+}
+
+func (s describedAs) Description() backup.Description {
+	d := s.oneShard.Description()
+	d.Encrypted = s.isEncrypted
+	return d
 }

@@ -3,6 +3,9 @@
 {{- if not (or (hasPrefix "s3://" $backup.to) (and $backup.claimName (hasPrefix "/backups/" (print (clean $backup.to) "/")))) }}
   {{- fail "backup.to must be s3://BUCKET/PREFIX, or a directory below /backups with backup.claimName" }}
 {{- end }}
+{{- if and .Values.replicas .Values.credentials.encryption (not $backup.encryption) }}
+  {{- fail "with credentials.encryption, backup.to needs backup.encryption and the key backup-key in the credentials Secret" }}
+{{- end }}
 {{- $name := include "carillon.name" . }}
 {{- $location := printf "%s/$(POD_NAME)" (trimSuffix "/" $backup.to) }}
 {{- $address := $backup.address | default (printf "%s.%s.svc:%d" $name .Release.Namespace (int .Values.service.port)) }}

@@ -329,8 +329,10 @@ type ProbeResponse struct {
 	// Set if this node is currently in contact with the caller's store at an address other than the one in the request.
 	// It holds that address.
 	AskerRunningAt string `protobuf:"bytes,14,opt,name=asker_running_at,json=askerRunningAt,proto3" json:"asker_running_at,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether the node's data directory is encrypted.
+	Encrypted     bool `protobuf:"varint,150,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ProbeResponse) Reset() {
@@ -459,6 +461,13 @@ func (x *ProbeResponse) GetAskerRunningAt() string {
 		return x.AskerRunningAt
 	}
 	return ""
+}
+
+func (x *ProbeResponse) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
 }
 
 // Member is a member of the embedded etcd.
@@ -4352,7 +4361,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"store_uuid\x18\x02 \x01(\tR\tstoreUuid\x12\x1d\n" +
 	"\n" +
 	"peers_hash\x18\x03 \x01(\tR\tpeersHash\x12\x18\n" +
-	"\aaddress\x18\x04 \x01(\tR\aaddress\"\xa7\x03\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\"\xc6\x03\n" +
 	"\rProbeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -4371,7 +4380,8 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\aboot_id\x18\v \x01(\tR\x06bootId\x12\x18\n" +
 	"\ahistory\x18\f \x01(\fR\ahistory\x12\x1b\n" +
 	"\tasker_run\x18\r \x01(\fR\baskerRun\x12(\n" +
-	"\x10asker_running_at\x18\x0e \x01(\tR\x0easkerRunningAt\"\x80\x01\n" +
+	"\x10asker_running_at\x18\x0e \x01(\tR\x0easkerRunningAt\x12\x1d\n" +
+	"\tencrypted\x18\x96\x01 \x01(\bR\tencrypted\"\x80\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +

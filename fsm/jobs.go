@@ -68,11 +68,20 @@ func ReadNextRetry(r Reader, e *storagev1.Execution) {
 // claim or sweep to remove, but it can never start. It does nothing if e is nil, running or finished.
 func ReadCancellation(r Reader, e *storagev1.Execution) { query.ReadCancellation(r, e) }
 
-// MergeRetry returns a job's retry policy, with the values of its queue's in the fields that it
-// does not set itself. Either may be nil.
-func MergeRetry(job, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
-	return spec.MergeRetry(job, queue)
+// EffectiveRetry returns a job's retry policy, with the values of its queue's or else the defaults in the fields that it
+// does not set itself. Either argument may be nil. The result must not be modified.
+func EffectiveRetry(t *storagev1.Template, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
+	return spec.EffectiveRetry(t, queue)
 }
+
+// StartsOnce reports whether e becomes a dead letter if a worker releases it after starting it.
+func StartsOnce(e *storagev1.Execution) bool { return spec.StartsOnce(e) }
+
+// OnlyAttemptError is the error of an execution whose only attempt was released after it had started.
+const OnlyAttemptError = spec.OnlyAttemptError
+
+// IsHashOf reports whether a stored hash is that of the request c, whichever defaults the request was accepted with.
+func IsHashOf(stored []byte, c *storagev1.CreateJob) bool { return spec.IsHashOf(stored, c) }
 
 // OwnRetryFields returns the fields that a job's retry policy sets itself, because they are pinned or
 // differ from the built-in defaults. Bit n-1 stands for field number n.

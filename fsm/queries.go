@@ -141,18 +141,6 @@ func ReadLogLines(r Reader, id Identity, log *storagev1.AttemptLog, after uint64
 	return query.ReadLogLines(r, id, log, after)
 }
 
-// HasRunningPredecessor reports whether an execution of a deleted job with the same id as
-// the current one is still leased.
-func HasRunningPredecessor(r Reader, tenant, jobID string) bool {
-	return query.HasRunningPredecessor(r, tenant, jobID)
-}
-
-// HasOtherLiveExecution reports whether a bounded search finds a live execution of a job
-// other than the one with the given id. Workflow steps do not count.
-func HasOtherLiveExecution(r Reader, tenant, jobID, executionID string) bool {
-	return query.HasOtherLiveExecution(r, tenant, jobID, executionID)
-}
-
 // LeftBehind returns pending executions of a recurring job that are not in the job's
 // queue. If any blocks the next occurrence, the first does. The search is bounded, so there
 // may be more. A workflow run stands for its steps.

@@ -130,7 +130,7 @@ func TestExplicitDefaultsAreNoDifference(t *testing.T) {
 	long := &carillonv1.JobSpec{
 		Id: "j", Tenant: "default", Queue: "default", Schedule: in(time.Hour), CatchUp: carillonv1.CatchUp_CATCH_UP_ALL,
 		Priority: &priority, Lease: durationpb.New(30 * time.Second), Retry: &carillonv1.RetryPolicy{
-			MaxAttempts: 5, FirstDelay: durationpb.New(time.Second), FactorThousandths: 2000, MaxDelay: durationpb.New(time.Hour),
+			MaxAttempts: 20, FirstDelay: durationpb.New(time.Second), FactorThousandths: 2000, MaxDelay: durationpb.New(10 * time.Minute),
 			JitterThousandths: &jitter,
 		},
 	}

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -33,9 +34,7 @@ func TestANewerJobSupersedesTheRetriesOfItsKey(t *testing.T) {
 			s.create(debounced("old"))
 			old := s.startDueKeyed()
 			c.before(s, old)
-			newer := debounced("new")
-			newer.SupersedeRetries = true
-			id := s.create(newer).Id
+			id := s.create(debounced("new")).Id
 			c.after(s, old)
 			if e := s.execution(old.ExecutionId); e.State != carillonv1.ExecutionState_EXECUTION_STATE_CANCELLED || e.ReplacedBy != id {
 				t.Errorf("the old execution is %v, want it replaced by %s", e, id)
@@ -52,7 +51,7 @@ func TestASupersededJobCanStillSucceedOrBeRequeued(t *testing.T) {
 		s := newKeyScene(t, 1)
 		s.create(debounced("old"))
 		old := s.startDueKeyed()
-		s.create(&carillonv1.JobSpec{DebounceKey: "k", Schedule: in(time.Hour), SupersedeRetries: true})
+		s.create(&carillonv1.JobSpec{DebounceKey: "k", Schedule: in(time.Hour)})
 		must(s.finish(old, outcome))
 		want := carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 		if _, hasFailed := outcome.(*carillonv1.Failed); hasFailed {
@@ -65,34 +64,91 @@ func TestASupersededJobCanStillSucceedOrBeRequeued(t *testing.T) {
 	}
 }
 
-func TestADebounceWarnsOfAPendingRetry(t *testing.T) {
-	s := newKeyScene(t, 1)
-	s.create(debounced("old"))
-	old := s.startDueKeyed()
-	must(s.finish(old, &carillonv1.Failed{}))
-	if got := s.warningsOfCreate(debounced("new"), ""); !strings.Contains(got, "debounce_retry_pending") || !strings.Contains(got, old.JobId) {
-		t.Errorf("the warnings are %q", got)
+// debouncedNow is a job of the key "k" that is due at once.
+func debouncedNow(payload string) *carillonv1.JobSpec {
+	return &carillonv1.JobSpec{DebounceKey: "k", Payload: []byte(payload), Lease: durationpb.New(time.Hour)}
+}
+
+func (s *scene) wantPayloads(want ...string) []*carillonv1.Lease {
+	s.t.Helper()
+	s.b.pass(10)
+	leases := s.claimAll()
+	var got []string
+	for _, lease := range leases {
+		got = append(got, string(lease.Payload))
 	}
-	if got := s.warningsOfCreate(debounced("newer"), ""); got != "" {
-		t.Errorf("replacing a waiting job warned: %s", got)
+	if !slices.Equal(got, want) {
+		s.t.Fatalf("claimed the payloads %q, want %q", got, want)
 	}
-	advised := debounced("newest")
-	advised.SupersedeRetries = true
-	if id := s.create(advised).Id; s.execution(old.ExecutionId).ReplacedBy != id {
-		t.Error("following the warning's advice did not cancel the retry")
+	return leases
+}
+
+func TestADebouncedJobWaitsForItsRunningPredecessor(t *testing.T) {
+	for name, end := range map[string]func(*scene, *carillonv1.Lease){
+		"succeeds":          func(s *scene, l *carillonv1.Lease) { must(s.finish(l, &carillonv1.Succeeded{})) },
+		"fails":             func(s *scene, l *carillonv1.Lease) { must(s.finish(l, &carillonv1.Failed{})) },
+		"fails permanently": func(s *scene, l *carillonv1.Lease) { must(s.finish(l, &carillonv1.Failed{NonRetryable: true})) },
+		"loses its lease":   func(s *scene, _ *carillonv1.Lease) { s.b.pass(2 * time.Hour.Milliseconds()) },
+		"is deleted": func(s *scene, l *carillonv1.Lease) {
+			must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: l.JobId}))
+			s.wantPayloads()
+			must(s.finish(l, &carillonv1.Released{}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newKeyScene(t, 1)
+			s.create(debouncedNow("old"))
+			old := s.wantPayloads("old")[0]
+			var id string
+			for _, payload := range []string{"deleted", "replaced", "replaced again", "newest"} {
+				id = s.create(debouncedNow(payload)).Id
+				s.wantPayloads()
+				if payload == "deleted" {
+					must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: id}))
+				}
+			}
+			if e := s.newest(id); e.State != carillonv1.ExecutionState_EXECUTION_STATE_BLOCKED || e.BlockedBy != old.JobId {
+				t.Errorf("the successor is %v, want it blocked by %s", e, old.JobId)
+			}
+			shows(t, s.explain(id).String(), "the previous job of its debounce key, which is running")
+			end(s, old)
+			must(s.finish(s.wantPayloads("newest")[0], &carillonv1.Succeeded{}))
+			s.b.pass(time.Hour.Milliseconds())
+			s.wantPayloads()
+		})
 	}
 }
 
-func TestADebounceWarnsOfARunningJobUnlessItSupersedesItsRetries(t *testing.T) {
+func TestADebouncedJobLetsAWorkflowFinishUnlessItSupersedesIt(t *testing.T) {
 	for _, supersedes := range []bool{false, true} {
 		s := newKeyScene(t, 1)
-		s.create(debounced("old"))
-		old, newer := s.startDueKeyed(), debounced("new")
+		old := debouncedNow("old")
+		old.Steps = []*carillonv1.Step{{Name: "a"}, {Name: "b", After: []string{"a"}}}
+		s.create(old)
+		first, newer := s.wantPayloads("old")[0], debouncedNow("new")
 		newer.SupersedeRetries = supersedes
-		got := s.warningsOfCreate(newer, "")
-		if warned := strings.Contains(got, "debounce_retry_pending") && strings.Contains(got, old.JobId); warned == supersedes {
-			t.Errorf("with supersede_retries %t, the warnings are %q", supersedes, got)
+		s.create(newer)
+		s.wantPayloads()
+		if supersedes {
+			must(s.finish(first, &carillonv1.Released{}))
+		} else {
+			must(s.finish(first, &carillonv1.Succeeded{}))
+			must(s.finish(s.wantPayloads("old")[0], &carillonv1.Succeeded{}))
 		}
+		s.wantPayloads("new")
+	}
+}
+
+func TestAJobCannotEscapeItsKey(t *testing.T) {
+	for _, spec := range []*carillonv1.JobSpec{{UniqueKey: "k"}, {DebounceKey: "k"}} {
+		s := newKeyScene(t, 1)
+		id := s.create(spec).Id
+		_, err := s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: id, Job: &carillonv1.JobPatch{Queue: new("other")}})
+		wantCode(t, err, connect.CodeFailedPrecondition)
+		must(s.finish(s.wantPayloads("")[0], &carillonv1.Succeeded{}))
+		_, err = s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: id})
+		wantCode(t, err, connect.CodeFailedPrecondition)
+		shows(t, err.Error(), "create a new job with the key")
 	}
 }
 
@@ -147,7 +203,7 @@ func TestDebounceOptionsNeedAKeyAndTheirLevel(t *testing.T) {
 	}
 }
 
-func TestAUniqueKeyWarnsOfAClashBetweenHandlers(t *testing.T) {
+func TestAUniqueKeyThatAnotherHandlerHoldsIsRefused(t *testing.T) {
 	unique := func(handler string) *carillonv1.JobSpec {
 		return &carillonv1.JobSpec{UniqueKey: "42", Schedule: in(time.Minute), Headers: map[string]string{"handler": handler}}
 	}
@@ -158,17 +214,17 @@ func TestAUniqueKeyWarnsOfAClashBetweenHandlers(t *testing.T) {
 		s := newKeyScene(t, 1)
 		id := s.create(unique("email")).Id
 		stage.reach(s, t.Context(), id)
-		if got := s.warningsOfCreate(unique("email"), ""); got != "" {
-			t.Errorf("%s: the same handler warned: %s", stage.name, got)
+		if got := s.create(unique("email")); got.Id != id {
+			t.Errorf("%s: the same handler got %v", stage.name, got)
 		}
-		if got := s.warningsOfCreate(unique("invoice"), ""); !strings.Contains(got, "unique_key_clash") || !strings.Contains(got, id) {
-			t.Errorf("%s: the warnings are %q", stage.name, got)
-		}
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: unique("invoice")})
+		wantCode(t, err, connect.CodeFailedPrecondition)
+		shows(t, err.Error(), id, "begin it with the handler's name")
 		batch := must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{
-			Items: []*carillonv1.CreateJobRequest{{Job: unique("")}}, WithDetails: true,
+			Items: []*carillonv1.CreateJobRequest{{Job: unique("")}},
 		}))
-		if got := batch.Results[0].Warnings; len(got) != 1 || got[0].Code != "unique_key_clash" {
-			t.Errorf("%s: the warnings of a batch's item are %v", stage.name, got)
+		if batch.Results[0].GetError() == nil {
+			t.Errorf("%s: the result of a batch's item is %v", stage.name, batch.Results[0])
 		}
 	}
 }

@@ -256,7 +256,7 @@ func TestARetryOfANestedUpdateGetsItsFirstResult(t *testing.T) {
 func TestReplacingAWholeMessageWarnsOfWhatItReset(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
 	s.add(nightlyInBerlin)
-	s.wantWarning(s.change(`{"retry": {"maxAttempts": 10}}`), "settings_reset", "retry.first_delay, retry.max_delay", "update_mask=retry.max_attempts")
+	s.wantWarning(s.change(`{"retry": {"maxAttempts": 10}}`), "settings_reset", "retry.first_delay", "update_mask=retry.max_attempts")
 	s.wantWarning(s.change(`{"retry": {"maxAttempts": 11}}`))
 	s.wantWarning(s.change(`{"schedule": {"cron": {"lines": ["0 3 * * *"]}}}`), "schedule.cron.zone, schedule.spread", "update_mask=schedule.cron.lines")
 	s.wantWarning(s.change(`{"schedule": {"every": {"interval": "60s"}}}`))
@@ -365,25 +365,9 @@ func TestTriggeringAPendingOneShotWarns(t *testing.T) {
 	s.wantWarning(s.step(s.tryTrigger))
 }
 
-func TestOverlapThatThePolicyDoesNotCoverWarns(t *testing.T) {
+func TestTheOverlapPolicyCoversTriggersInBothDirections(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
-	job := minutely(`"overlap": "OVERLAP_SKIP"`)
-	s.wantWarning(s.add(job))
-	s.wantWarning(s.step(s.tryTrigger), "overlap_not_covered", "runs again at", "strict_overlap")
-	s.wantLeases(1)
-	s.wantWarning(s.step(s.tryTrigger), "overlap_not_covered", "another unfinished", "strict_overlap")
-	s.remove()
-	s.wantWarning(s.add(job), "overlap_not_covered", "deleted job")
-	s.remove()
-	_, warnings := s.define(job)
-	s.wantWarning(warnings, "overlap_not_covered")
-	s.remove()
-	s.wantWarning(s.add(minutely(`"strictOverlap": true`)), "strict_overlap_unused")
-}
-
-func TestStrictOverlapCoversTriggersInBothDirections(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
-	s.add(minutely(`"overlap": "OVERLAP_SKIP", "strictOverlap": true, "pauseAfterFailures": 1, "retry": {"maxAttempts": 1}`))
+	s.add(minutely(`"overlap": "OVERLAP_SKIP", "pauseAfterFailures": 1, "retry": {"maxAttempts": 1}`))
 	s.minutes(1)
 	scheduled := s.wantLeases(1)[0]
 	wantCode(t, s.tryTrigger(t.Context()), connect.CodeFailedPrecondition)
@@ -398,14 +382,14 @@ func TestStrictOverlapCoversTriggersInBothDirections(t *testing.T) {
 	s.wantLeases(1)
 }
 
-func TestStrictOverlapWaitsForTheRunOfADeletedJob(t *testing.T) {
-	const strict = `"overlap": "OVERLAP_QUEUE_ONE", "strictOverlap": true`
+func TestTheOverlapPolicyWaitsForTheRunOfADeletedJob(t *testing.T) {
+	const strict = `"overlap": "OVERLAP_QUEUE_ONE"`
 	for name, recreate := range map[string]func(jobScene){
 		"create":       func(s jobScene) { s.add(minutely(strict)) },
 		"create twice": func(s jobScene) { s.add(minutely(strict)); s.remove(); s.add(minutely(strict)) },
 		"update": func(s jobScene) {
-			s.add(minutely(`"overlap": "OVERLAP_QUEUE_ONE"`))
-			s.change(`{"strictOverlap": true}`)
+			s.add(minutely(`"overlap": "OVERLAP_ALLOW"`))
+			s.change(`{` + strict + `}`)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -425,12 +409,12 @@ func TestStrictOverlapWaitsForTheRunOfADeletedJob(t *testing.T) {
 	}
 }
 
-func TestStrictOverlapAdoptsTriggersThatShareATime(t *testing.T) {
+func TestANewOverlapPolicyAdoptsTriggersThatShareATime(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
-	s.add(`{"schedule": {"every": {"interval": "60s"}}, "overlap": "OVERLAP_SKIP"}`)
+	s.add(`{"schedule": {"every": {"interval": "60s"}}}`)
 	s.step(s.tryTrigger)
 	s.step(s.tryTrigger)
-	s.change(`{"strictOverlap": true}`)
+	s.change(`{"overlap": "OVERLAP_SKIP"}`)
 	for _, lease := range s.wantLeases(2) {
 		wantCode(t, s.tryTrigger(t.Context()), connect.CodeFailedPrecondition)
 		must(s.finish(lease, &carillonv1.Succeeded{}))

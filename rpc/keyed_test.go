@@ -46,13 +46,15 @@ func (s *scene) storedJobs() (n uint64) {
 	return n
 }
 
-// keyStages are the states of a key's job, which is created to be due in a minute.
-var keyStages = []struct {
+// keyStage is a state of a key's job, which is created to be due in a minute.
+type keyStage struct {
 	name             string
 	reach            func(s *scene, ctx context.Context, id string)
 	unique, debounce carillonv1.CreateOutcome
 	debounceKeepsID  bool
-}{
+}
+
+var keyStages = []keyStage{
 	{"waiting", func(*scene, context.Context, string) {}, outcomeExists, outcomeReplaced, true},
 	{"paused", func(s *scene, ctx context.Context, id string) {
 		must(s.PauseJob(ctx, &carillonv1.PauseJobRequest{Id: id}))
@@ -64,11 +66,6 @@ var keyStages = []struct {
 		s.claimAll()
 	}, outcomeExists, outcomeReplaced, false},
 	{"running", func(s *scene, _ context.Context, _ string) { s.startDueKeyed() }, outcomeExists, outcomeCreated, false},
-	{"running after a trigger", func(s *scene, ctx context.Context, id string) {
-		must(s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
-		must(s.finish(s.claimAll()[0], &carillonv1.Succeeded{}))
-		s.startDueKeyed()
-	}, outcomeExists, outcomeCreated, false},
 	{"retrying", func(s *scene, _ context.Context, _ string) {
 		must(s.finish(s.startDueKeyed(), &carillonv1.Failed{}))
 	}, outcomeExists, outcomeCreated, false},
@@ -82,14 +79,23 @@ var keyStages = []struct {
 	{"dead", func(s *scene, _ context.Context, _ string) {
 		must(s.finish(s.startDueKeyed(), &carillonv1.Failed{NonRetryable: true}))
 	}, outcomeCreated, outcomeCreated, false},
+	{"deleted", func(s *scene, ctx context.Context, id string) {
+		must(s.DeleteJob(ctx, &carillonv1.DeleteJobRequest{Id: id}))
+	}, outcomeCreated, outcomeCreated, false},
+}
+
+// formerKeyStages can be reached only by a job without safe defaults.
+var formerKeyStages = []keyStage{
+	{"running after a trigger", func(s *scene, ctx context.Context, id string) {
+		must(s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
+		must(s.finish(s.claimAll()[0], &carillonv1.Succeeded{}))
+		s.startDueKeyed()
+	}, outcomeExists, outcomeCreated, false},
 	{"purged while a trigger is pending", func(s *scene, ctx context.Context, id string) {
 		lease := s.startDueKeyed()
 		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 		must(s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
 		must(s.PurgeDeadLetters(ctx, &carillonv1.PurgeDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}}))
-	}, outcomeCreated, outcomeCreated, false},
-	{"deleted", func(s *scene, ctx context.Context, id string) {
-		must(s.DeleteJob(ctx, &carillonv1.DeleteJobRequest{Id: id}))
 	}, outcomeCreated, outcomeCreated, false},
 	{"moved to another queue", func(s *scene, ctx context.Context, id string) {
 		must(s.UpdateJob(ctx, &carillonv1.UpdateJobRequest{Id: id, Job: &carillonv1.JobPatch{Queue: new("other")}}))
@@ -108,10 +114,15 @@ func (s *scene) startDueKeyed() *carillonv1.Lease {
 }
 
 func TestAKeyedCreateDependsOnTheStateOfTheKeysJob(t *testing.T) {
+	checkKeyStages(t, keyStages, func(t *testing.T) *scene { return newKeyScene(t, 4) })
+	checkKeyStages(t, formerKeyStages, func(t *testing.T) *scene { return sceneBeforeUpgrade(t).scene })
+}
+
+func checkKeyStages(t *testing.T, stages []keyStage, open func(*testing.T) *scene) {
 	large := bytes.Repeat([]byte("x"), 2<<10) // has a blob row
-	for _, stage := range keyStages {
+	for _, stage := range stages {
 		t.Run("unique/"+stage.name, func(t *testing.T) {
-			s := newKeyScene(t, 4)
+			s := open(t)
 			first := s.create(&carillonv1.JobSpec{UniqueKey: "k", Schedule: in(time.Minute), Payload: large})
 			stage.reach(s, t.Context(), first.Id)
 			second := s.create(&carillonv1.JobSpec{UniqueKey: "k", Schedule: in(time.Hour), Payload: []byte("second")})
@@ -126,7 +137,7 @@ func TestAKeyedCreateDependsOnTheStateOfTheKeysJob(t *testing.T) {
 			}
 		})
 		t.Run("debounce/"+stage.name, func(t *testing.T) {
-			s := newKeyScene(t, 4)
+			s := open(t)
 			first := s.create(&carillonv1.JobSpec{DebounceKey: "k", Schedule: in(time.Minute), Payload: large})
 			stage.reach(s, t.Context(), first.Id)
 			second := s.create(&carillonv1.JobSpec{DebounceKey: "k", Schedule: in(time.Hour), Payload: large[1:]})

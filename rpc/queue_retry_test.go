@@ -2,10 +2,7 @@ package rpc
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,10 +10,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
@@ -96,24 +91,24 @@ func TestAQueuesRetryPolicyAppliesFromTheNextAttempt(t *testing.T) {
 	lease := s.claimOne(&carillonv1.JobSpec{})
 	id := lease.ExecutionId
 	s.setQueueRetry(&carillonv1.RetryPolicy{MaxAttempts: 1})
-	if got := s.execution(id).MaxAttempts; got != 5 {
+	if got := s.execution(id).MaxAttempts; got != 20 {
 		t.Errorf("the running attempt has a limit of %d", got)
 	}
 	must(s.finish(lease, &carillonv1.Failed{}))
-	s.setQueueRetry(&carillonv1.RetryPolicy{MaxAttempts: 20})
-	if e := s.execution(id); e.State != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING || e.MaxAttempts != 20 {
+	s.setQueueRetry(&carillonv1.RetryPolicy{MaxAttempts: 30})
+	if e := s.execution(id); e.State != carillonv1.ExecutionState_EXECUTION_STATE_RETRYING || e.MaxAttempts != 30 {
 		t.Fatalf("the waiting execution is %v", e)
 	}
 	var limitsSeen []uint32
 	for lease = s.startDueKeyed(); lease != nil; lease = s.failAndRetry(lease) {
-		if limitsSeen = append(limitsSeen, lease.MaxAttempts); lease.Attempt == 6 {
-			s.setQueueRetry(nil) // attempt 7 is beyond the built-in limit, but attempt 6 has promised it
+		if limitsSeen = append(limitsSeen, lease.MaxAttempts); lease.Attempt == 21 {
+			s.setQueueRetry(nil) // attempt 22 is beyond the built-in limit, but attempt 21 has promised it
 		}
 	}
-	if want := []uint32{20, 20, 20, 20, 20, 7}; !slices.Equal(limitsSeen, want) {
+	if want := append(slices.Repeat([]uint32{30}, 20), 22); !slices.Equal(limitsSeen, want) {
 		t.Errorf("the workers saw the limits %v, want %v", limitsSeen, want)
 	}
-	if e := s.execution(id); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.Attempt != 7 || e.MaxAttempts != 7 {
+	if e := s.execution(id); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.Attempt != 22 || e.MaxAttempts != 22 {
 		t.Errorf("the execution ended as %v", e)
 	}
 }
@@ -132,8 +127,8 @@ func TestADeadLetterKeepsTheReasonThatItsQueuesPolicyGaveIt(t *testing.T) {
 func TestAQueuesRetryPolicyDoesNotChangeReceipts(t *testing.T) {
 	s := newKeyScene(t, 1)
 	first := s.create(&carillonv1.JobSpec{Id: "a"})
-	s.setQueueRetry(&carillonv1.RetryPolicy{MaxAttempts: 20})
-	for _, retry := range []*carillonv1.RetryPolicy{nil, {MaxAttempts: 5}} {
+	s.setQueueRetry(&carillonv1.RetryPolicy{MaxAttempts: 30})
+	for _, retry := range []*carillonv1.RetryPolicy{nil, {MaxAttempts: 20}} {
 		if again := s.create(&carillonv1.JobSpec{Id: "a", Retry: retry}); !proto.Equal(again, first) {
 			t.Errorf("with %v, the retry got %v, want %v", retry, again, first)
 		}
@@ -218,46 +213,5 @@ func TestWithoutAQueuesPolicyAnOmittedRetryFieldEqualsItsDefault(t *testing.T) {
 		must(s.UpdateJob(ctx, &carillonv1.UpdateJobRequest{Id: "given", Job: &carillonv1.JobPatch{Retry: &carillonv1.RetryPolicy{MaxLost: 9}}}))
 	}); warnings != "" {
 		t.Errorf("an update that reset no value warned: %s", warnings)
-	}
-}
-
-func TestStrictWarnsOnlyIfTheQueueHasNoTimeLimitEither(t *testing.T) {
-	strict := &carillonv1.RetryPolicy{StrictMaxElapsed: new(true)}
-	for _, queue := range []*carillonv1.RetryPolicy{nil, {MaxElapsed: durationpb.New(time.Hour)}} {
-		s := newKeyScene(t, 1)
-		s.setQueueRetry(queue)
-		job := &carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour), Retry: strict}
-		warnings := s.warningsDuring(func(ctx context.Context) {
-			must(s.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: job}))
-			must(s.PutJob(ctx, &carillonv1.PutJobRequest{Id: "a", Job: job}))
-			must(s.UpdateJob(ctx, &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Retry: strict}}))
-		})
-		if n := strings.Count(warnings, "strict_max_elapsed_unused"); queue == nil && n != 3 || queue != nil && n != 0 {
-			t.Errorf("with the queue's policy %v, the warnings are:\n%s", queue, warnings)
-		}
-	}
-}
-
-// unreadableShards fails every read.
-type unreadableShards struct{}
-
-func (unreadableShards) View(context.Context, uint32, bool, func(fsm.Reader) error) error {
-	return errors.New("the shard cannot be read")
-}
-
-func TestTheStrictWarningDependsOnAReadOfTheQueue(t *testing.T) {
-	s := newKeyScene(t, 1)
-	req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour), Retry: &carillonv1.RetryPolicy{StrictMaxElapsed: new(true)}}}
-	s.warningsDuring(func(ctx context.Context) {
-		res, c := must(s.CreateJob(ctx, req)), call.From(ctx)
-		c.Header = http.Header{}
-		before := proto.CloneOf(res)
-		if c.SendWarnings(req, res); len(c.Header) == 0 || !proto.Equal(res, before) {
-			t.Errorf("a repeatable response must warn only in its headers, but they are %v and its body is %v", c.Header, res)
-		}
-	})
-	s.jobHandlers.Shards.Viewer = unreadableShards{}
-	if warnings := s.warningsOfCreate(req.Job, ""); warnings != "" {
-		t.Errorf("after a failed read, the warnings are:\n%s", warnings)
 	}
 }

@@ -133,18 +133,3 @@ func TestTheStepsToRepeatAreLimitedAndAudited(t *testing.T) {
 		shows(t, g.as("operator", requeueCall, invalid, 400), "repeat_steps")
 	}
 }
-
-func TestAStepsRetryPolicyWarnsOfTheJobSettingsThatItReplaces(t *testing.T) {
-	const retry, steps = `"retry":{"maxAttempts":1,"firstDelay":"2s","maxLost":1}`, `"steps":[{"name":"x"},{"name":"y","retry":{"firstDelay":"5s"}}]`
-	const job = "{" + hourlyInMail + "," + retry + "," + steps + "}"
-	g := newGuardedScene(t)
-	for _, c := range [][2]string{
-		{"POST /v1/jobs", job}, {"PUT /v1/jobs/a", job}, {patchOfA, "{" + retry + "}"}, {patchOfA, "{" + steps + "}"},
-		{"POST /v1/jobs:batchCreate", `{"withDetails":true,"items":[{"job":` + job + "}]}"},
-	} {
-		shows(t, g.as("admin", c[0], c[1], 200), "retry_replaced", `job's retry.max_attempts, retry.max_lost will not apply in step \"y\",`)
-	}
-	if body := g.as("admin", patchOfA, `{"retry":{"firstDelay":"2s"}}`, 200); strings.Contains(body, "retry_replaced") {
-		t.Errorf("got %s", body)
-	}
-}

@@ -13,7 +13,7 @@ import (
 
 // Version 0.1.0 stored and hashed an omitted max_delay as if it were one hour.
 func TestRetryOfACreateStoredWithTheOldMaxDelayGetsItsReceipt(t *testing.T) {
-	s := newScene(t, 1)
+	s := sceneBeforeUpgrade(t)
 	create := func(maxDelay *durationpb.Duration) *carillonv1.CreateJobResponse {
 		res := must(s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
 			Id: "j", Retry: &carillonv1.RetryPolicy{FirstDelay: durationpb.New(6 * time.Hour), MaxDelay: maxDelay},
@@ -21,7 +21,9 @@ func TestRetryOfACreateStoredWithTheOldMaxDelayGetsItsReceipt(t *testing.T) {
 		res.Warnings = nil
 		return res
 	}
-	if first, again := create(durationpb.New(time.Hour)), create(nil); !proto.Equal(first, again) {
+	first := create(durationpb.New(time.Hour))
+	s.upgrade()
+	if again := create(nil); !proto.Equal(first, again) {
 		t.Errorf("first receipt %v, then %v", first, again)
 	}
 }

@@ -167,7 +167,7 @@ func TestTokensOfAnotherShardAreRefused(t *testing.T) {
 func TestOutcomes(t *testing.T) {
 	s := newScene(t, 1)
 	lease := s.claimOne(&carillonv1.JobSpec{Id: "j", Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
-	if res := must(s.finish(lease, &carillonv1.Released{})); res.State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
+	if res := must(s.finish(lease, &carillonv1.Released{Unstarted: true})); res.State != carillonv1.ExecutionState_EXECUTION_STATE_READY {
 		t.Errorf("released into %v", res.State)
 	}
 	lease = s.claimAll()[0]

@@ -44,6 +44,8 @@ func (s *scene) finishReady(outcome any) {
 func TestStepsAreNotOccurrences(t *testing.T) {
 	s := newScene(t, 1)
 	s.startFanOut(3)
+	allow := &carillonv1.JobPatch{Overlap: new(carillonv1.Overlap_OVERLAP_ALLOW)}
+	must(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "flow", Job: allow}))
 	must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "flow", IdempotencyKey: "k"}))
 	for _, steps := range []string{"ready", "leased"} {
 		page, _ := fsm.ReadOccurrences(s.b.shard(1).state, fsm.OccurrenceQuery{Tenant: "default", JobID: "flow", AllKinds: true}, nil, 10)
@@ -95,15 +97,12 @@ func TestARunIsLeftBehindOnlyWhileItsStepsNeedTheOldQueue(t *testing.T) {
 	}
 }
 
-func TestAStepIsElsewhereButIsNoOtherRun(t *testing.T) {
+func TestAStepInAnotherQueueIsElsewhere(t *testing.T) {
 	s := newScene(t, 1)
 	must(s.finish(s.claimOne(fanOutJob()), &carillonv1.Succeeded{Result: []byte("0")}))
 	rows := s.b.shard(1).state
 	if !fsm.HasExecutionElsewhere(rows, &storagev1.Filter{Tenant: "default", Queue: "default"}, func(q string) bool { return q == "mail" }) {
 		t.Error("the step in mail was not found")
-	}
-	if fsm.HasOtherLiveExecution(rows, "default", "flow", s.job("flow").LastRun.ExecutionId) {
-		t.Error("the run overlaps its own step")
 	}
 }
 

@@ -155,7 +155,7 @@ func TestListStepsFollowsAWorkflowRun(t *testing.T) {
 	shows(t, g.as("admin", "GET /v1/executions?state=EXECUTION_STATE_RUNNING", "", 200), `"id":"`+run)
 	shows(t, g.as("admin", "GET /v1/executions?kind=step&state=succeeded", "", 200), first)
 	failed, last := g.runNext("default", failsPermanently), g.runNext("default", `"succeeded":{}`)
-	if e := g.execution(failed); e.RunId != run || e.Step != "each0" || e.Item == nil || *e.Item != 0 || e.Lateness != nil || e.MaxAttempts != 5 {
+	if e := g.execution(failed); e.RunId != run || e.Step != "each0" || e.Item == nil || *e.Item != 0 || e.Lateness != nil || e.MaxAttempts != 20 {
 		t.Errorf("the first item is %v", e)
 	}
 	if e := g.execution(run); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.MaxAttempts != 0 || g.execution(first).Item != nil {

@@ -71,7 +71,7 @@ func (in *entry) created(item *storagev1.CreateJob, r fsm.Item) {
 		}
 		return
 	}
-	r.Duplicate, r.HasOtherHandler, r.RetryingJobID = false, false, "" // these only cause warnings, and a retry may differ
+	r.Duplicate = false // it only causes a warning
 	switch j := in.s.jobs[item.JobId]; {
 	case !isRetry && item.CreateBeforeMs != 0 && in.stampMS >= item.CreateBeforeMs:
 		in.c.fail("S6: shard %d: %s was created at %d, but its deadline was %d", in.shard, item.JobId, in.stampMS, item.CreateBeforeMs)

@@ -48,7 +48,6 @@ func encodeResult(r *fsm.Result) *clusterv1.Result {
 		to.Grants, to.Taken, to.Undeleted, to.Notes, to.Entry = from.Grants, from.Taken, from.Undeleted, from.Notes, from.Entry
 		to.Journal = from.Journal
 		to.JobId, to.Version, to.Create = from.JobID, from.Version, from.Create
-		to.HasOtherHandler, to.RetryingJobId = from.HasOtherHandler, from.RetryingJobID
 		out.Items[i] = to
 	}
 	return out
@@ -69,7 +68,7 @@ func decodeResult(r *clusterv1.Result) fsm.Result {
 			FirstMS: item.FirstMs, Duplicate: item.Duplicate, DeadlineMS: item.DeadlineMs,
 			CancelRequested: item.CancelRequested, State: item.State, Grants: item.Grants, Taken: item.Taken,
 			JobID: item.JobId, Version: item.Version, Create: item.Create,
-			HasOtherHandler: item.HasOtherHandler, RetryingJobID: item.RetryingJobId, Undeleted: item.Undeleted, Notes: item.Notes,
+			Undeleted: item.Undeleted, Notes: item.Notes,
 			Entry: item.Entry, Journal: item.Journal,
 		}
 	}

@@ -163,8 +163,7 @@ func TestAnyResultTravels(t *testing.T) {
 					Incarnation: rapid.Uint64().Draw(t, "incarnation"), CreatedMS: rapid.Int64().Draw(t, "created"),
 					FirstMS: rapid.Int64().Draw(t, "first"), Duplicate: rapid.Bool().Draw(t, "duplicate"),
 					DeadlineMS: rapid.Int64().Draw(t, "deadline"), CancelRequested: rapid.Bool().Draw(t, "cancel"),
-					State:           storagev1.ExecutionState(rapid.Int32Range(0, 9).Draw(t, "state")),
-					HasOtherHandler: rapid.Bool().Draw(t, "other handler"), RetryingJobID: rapid.String().Draw(t, "retrying job"),
+					State: storagev1.ExecutionState(rapid.Int32Range(0, 9).Draw(t, "state")),
 				}
 			})).Draw(t, "items"),
 		}

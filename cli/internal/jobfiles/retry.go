@@ -30,20 +30,25 @@ func ownSpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 	return spec
 }
 
-// inheritsRetry reports whether a job's queue gives one of its retry settings another value than the built-in default.
+// inheritsRetry reports whether a job's queue gives one of its retry settings another value than the built-in default. A job keeps the
+// defaults that it was created with, which were 5 attempts and 1 hour up to version 0.5.0.
 func inheritsRetry(job *carillonv1.Job) bool {
-	own := job.GetOwnRetry()
-	if own == nil {
-		return false
-	}
+	return job.GetOwnRetry() != nil && !hasDefaults(job, 20, 10*time.Minute, true) && !hasDefaults(job, 5, time.Hour, false)
+}
+
+// hasDefaults reports whether the given defaults account for all the retry settings that a job omits.
+func hasDefaults(job *carillonv1.Job, attempts uint32, maxDelay time.Duration, isStrict bool) bool {
 	alone := retry.Merge(&carillonv1.RetryPolicy{
-		MaxAttempts: 5, FirstDelay: durationpb.New(time.Second), FactorThousandths: 2000, JitterThousandths: new(uint32(100)), MaxLost: 3,
-	}, own)
-	alone.MaxDelay = cmp.Or(alone.MaxDelay, durationpb.New(max(time.Hour, alone.FirstDelay.AsDuration())))
-	if !alone.GetStrictMaxElapsed() {
+		MaxAttempts: attempts, FirstDelay: durationpb.New(time.Second), FactorThousandths: 2000, JitterThousandths: new(uint32(100)),
+		MaxLost: 3,
+	}, job.OwnRetry)
+	alone.MaxDelay = cmp.Or(alone.MaxDelay, durationpb.New(max(maxDelay, alone.FirstDelay.AsDuration())))
+	if alone.MaxElapsed != nil {
+		alone.StrictMaxElapsed = cmp.Or(alone.StrictMaxElapsed, &isStrict)
+	} else if !alone.GetStrictMaxElapsed() {
 		alone.StrictMaxElapsed = nil
 	}
-	return !proto.Equal(alone, job.GetRetry())
+	return proto.Equal(alone, job.GetRetry())
 }
 
 // changesOnlyOwnRetry reports whether a put changes a job although all its effective values stay the same. That happens when the job

@@ -1,12 +1,14 @@
 package executions
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // An at-most-once execution has a retry policy with one attempt, which covers failures, timeouts and lost leases. This file covers the
 // reports that do not count as attempts. A lease counts as started unless its holder says otherwise, because workers that do not know
-// the option also release what they have started.
+// the option also release what they have started. Any other execution with one attempt may snooze and be suspended, but a release ends it
+// in the same way.
 //
 // The texts in this file are stored, so changing them needs a new level.
 
@@ -15,18 +17,19 @@ func mayRedeliver(e *storagev1.Execution, c *storagev1.Completion) bool {
 	return !e.Template.GetAtMostOnce() || c.Unstarted
 }
 
-// forbiddenRestart returns what c asks for, if that would start an at-most-once execution again. Otherwise it returns "".
+// forbiddenRestart returns the error of e's attempt if c asks to start it again and that is not allowed. Otherwise it returns "".
 func forbiddenRestart(e *storagev1.Execution, c *storagev1.Completion) string {
+	isInterrupted := c.Outcome == storagev1.Outcome_OUTCOME_RELEASED && !c.Unstarted
 	switch {
-	case !e.Template.GetAtMostOnce():
-		return ""
-	case c.Outcome == storagev1.Outcome_OUTCOME_RELEASED && !c.Unstarted:
-		return "released unfinished by its worker, as at a shutdown"
-	case c.Outcome != storagev1.Outcome_OUTCOME_SNOOZED:
+	case isInterrupted && e.Template.GetAtMostOnce():
+		return spec.AtMostOnceError("released unfinished by its worker, as at a shutdown")
+	case isInterrupted && spec.StartsOnce(e):
+		return spec.OnlyAttemptError
+	case c.Outcome != storagev1.Outcome_OUTCOME_SNOOZED || !e.Template.GetAtMostOnce():
 		return ""
 	case len(c.Awaits) > 0:
-		return "suspended by a durable sleep or wait"
+		return spec.AtMostOnceError("suspended by a durable sleep or wait")
 	default:
-		return "snoozed by its handler"
+		return spec.AtMostOnceError("snoozed by its handler")
 	}
 }

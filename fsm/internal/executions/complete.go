@@ -64,7 +64,7 @@ func (tr *Tracker) settle(e *storagev1.Execution, c *storagev1.Completion, diges
 	awaits, restart := tr.awaitsOf(c), forbiddenRestart(e, c)
 	switch {
 	case restart != "":
-		outcome, message = storagev1.Outcome_OUTCOME_FAILED, spec.AtMostOnceError(restart)
+		outcome, message = storagev1.Outcome_OUTCOME_FAILED, restart
 	case e.Cleanup != nil && outcome == storagev1.Outcome_OUTCOME_SUCCEEDED && refuseResult(c) == nil:
 		outcome = storagev1.Outcome_OUTCOME_CANCELLED
 	case refuseResult(c) != nil:

@@ -18,6 +18,7 @@ func (s *Store) PutDead(e *storagev1.Execution) {
 	e.FinishedMs = s.Tx.Meta.ClockMs
 	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
 	s.Sequences.Fail(e)
+	s.releaseSuccessor(e)
 	s.Runs.Stop(e)
 	if !e.Restored { // it has not failed, so its parent waits for the operator to requeue or purge it
 		s.Journals.ReportToParent(e)
@@ -86,6 +87,7 @@ func (s *Store) PutEnded(e *storagev1.Execution, state storagev1.ExecutionState)
 	if !rows.IsStep(e) {
 		s.WriteEnded(e, s.HistoryBucket(e))
 		s.Sequences.Leave(e)
+		s.releaseSuccessor(e)
 		s.Journals.PassOnSignals(e)
 	} else if !s.Runs.PutStep(e) {
 		s.ExpireRecords(e, s.Tx.Stamp)

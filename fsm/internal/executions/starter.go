@@ -56,11 +56,11 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 	s.Executions.putReady(e)
 }
 
-// waitForOthers stores e as blocked if it is behind another job of its sequence, or as running if it is a workflow run. It
-// reports whether it did either.
+// waitForOthers stores e as blocked if it is behind another job of its sequence or debounce key, or as running if it is a workflow
+// run. It reports whether it did either.
 func (s *Starter) waitForOthers(e *storagev1.Execution) bool {
 	switch {
-	case s.Sequences.Block(e):
+	case s.Sequences.Block(e), s.Executions.awaitsPredecessor(e):
 		e.WasBlocked = true
 		s.Executions.armStartDeadline(e)
 		s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED, storagev1.EventType_EVENT_TYPE_BLOCKED)

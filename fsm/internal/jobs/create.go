@@ -3,7 +3,6 @@
 package jobs
 
 import (
-	"bytes"
 	"cmp"
 	"slices"
 
@@ -96,7 +95,7 @@ func (cr *Creator) createWithParent(c *storagev1.CreateJob, parent *storagev1.Pa
 		exists := old.State != storagev1.JobState_JOB_STATE_DELETED
 		sameKey := c.KeyHash != 0 && c.KeyHash == old.CreateKey
 		switch {
-		case (exists || sameKey) && bytes.Equal(old.CreateHash, c.Hash):
+		case (exists || sameKey) && spec.IsHashOf(old.CreateHash, c):
 			cr.Tx.Meta.DuplicatesTotal++
 			item := receipt(old)
 			item.Duplicate = true
@@ -213,7 +212,7 @@ func (cr *Creator) placeNewJob(j *storagev1.Job, c *storagev1.CreateJob) *result
 func (cr *Creator) createConflict(c *storagev1.CreateJob, j *storagev1.Job) *result.Refusal {
 	t := search.TemplateOf(cr.Tx, c.Tenant, c.JobId, j)
 	// Pins are not part of a request's hash, so they never cause a conflict.
-	fields := cr.definitionDifference(spec.KeepPins(c, t, nil), j, t, spec.SameSchedule(c.Schedule, j))
+	fields := cr.definitionDifference(spec.KeepDefaults(c, j, t, nil), j, t, spec.SameSchedule(c.Schedule, j))
 	if len(fields) == 0 {
 		// Every field that can still be compared is equal, but the request is a
 		// different one.
@@ -304,7 +303,7 @@ func (cr *Creator) putOver(want *storagev1.CreateJob, j *storagev1.Job) result.R
 		t = rows.JobTemplate(dead)
 		unchanged.Job = dueJobForResponse(j, t)
 	}
-	want = spec.KeepPins(want, t, cr.Settings.Retry(want.Template, cr.Tx.Meta.Level))
+	want = spec.KeepDefaults(want, j, t, cr.Settings.Retry(want.Template, cr.Tx.Meta.Level))
 	if spec.SameDefinition(want, j) && !(cr.Tx.HasJobFeatures() && spec.UnhashedRetryDiffers(want, t)) {
 		return unchanged
 	}

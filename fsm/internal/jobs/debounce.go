@@ -125,7 +125,7 @@ func (cr *Creator) replaceByNewJob(c *storagev1.CreateJob, old *storagev1.Job, r
 	return item
 }
 
-// succeedStarted deals with the retries of the unfinished job oldID, after the job in item has been created as its successor. A lease
+// succeedStarted applies supersede_retries to the unfinished job oldID, after the job in item has been created as its successor. A lease
 // cannot be found cheaply, so a running job is marked in its own row, which jobstore.Status reads before a retry.
 func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *search.OneShotRun, item *result.Item) {
 	isRunning := run.Execution == nil
@@ -137,7 +137,32 @@ func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *sea
 		cr.Tx.PutJob(key, old)
 	case supersedes:
 		cr.Executions.Cancel(run.Key, run.Execution, cr.Executions.NoteReplaced(run.Execution, item.JobID))
-	default:
-		item.RetryingJobID = oldID
 	}
+}
+
+// followPredecessor makes the new job jobID wait for the job of its key that has started and is unfinished, if there is one. That is the
+// previous job, or the one that the previous job was waiting for.
+func (cr *Creator) followPredecessor(c *storagev1.CreateJob, jobID string) {
+	oldID, old, _ := cr.UniqueKeys.rowBefore(c, jobID)
+	if earlierID := search.AwaitedPredecessor(cr.Tx, c.Tenant, oldID, old); earlierID != "" {
+		oldID, old = earlierID, rows.ReadJob(cr.Tx, c.Tenant, earlierID)
+	}
+	if !isInQueue(old, c.Template.Queue) {
+		return
+	}
+	run := search.LocateOneShot(cr.Tx, c.Tenant, oldID, old)
+	switch {
+	case run.Finished, cr.isReplaceable(&run):
+		return
+	case run.Execution != nil && rows.IsSupersedable(run.Execution):
+		cr.Executions.Cancel(run.Key, run.Execution, cr.Executions.NoteReplaced(run.Execution, jobID))
+		if run.Execution.FinishedMs != 0 {
+			return
+		}
+	}
+	cr.Executions.SetSuccessor(c.Tenant, oldID, old, jobID)
+	key := keys.Job(c.Tenant, jobID)
+	j := rows.JobAt(cr.Tx, key)
+	j.Predecessor = oldID
+	cr.Tx.PutJob(key, j)
 }

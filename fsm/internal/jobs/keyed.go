@@ -1,7 +1,6 @@
 package jobs
 
 import (
-	"bytes"
 	"strconv"
 	"strings"
 
@@ -67,7 +66,7 @@ func (cr *Creator) createKeyed(c *storagev1.CreateJob) result.Item {
 
 // repeatKeyed returns the recorded receipt, or a conflict if the request differs.
 func (cr *Creator) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.IdempotencyRecord) result.Item {
-	if bytes.Equal(rec.Hash, c.Hash) {
+	if spec.IsHashOf(rec.Hash, c) {
 		cr.Tx.Meta.DuplicatesTotal++
 		return result.Item{
 			JobID: rec.JobId, Create: rec.Create, Incarnation: rec.Incarnation, Version: rec.Version, CreatedMS: rec.CreatedMs,
@@ -85,7 +84,11 @@ func (cr *Creator) repeatKeyed(c *storagev1.CreateJob, rec *storagev1.Idempotenc
 // applyKey returns, replaces or succeeds the job that holds c's key.
 func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
 	if c.DebounceKey != "" {
-		return cr.debounce(c)
+		item := cr.debounce(c)
+		if item.Refusal == nil && item.Version == 1 && c.Template.Debounced {
+			cr.followPredecessor(c, item.JobID)
+		}
+		return item
 	}
 	jobID, j, r := cr.UniqueKeys.holder(c)
 	switch {
@@ -93,10 +96,24 @@ func (cr *Creator) applyKey(c *storagev1.CreateJob) result.Item {
 		return result.Item{Refusal: r}
 	case j == nil:
 		return cr.createNextOfKey(c)
+	case c.Template.SafeDefaults && j.HandlerHash != 0 && j.HandlerHash != handlerHash(c.Template):
+		r = result.Refuse(result.FailedPrecondition, `job %q has the same unique key, but another "handler" header; `+
+			"a key applies to the whole queue, so begin it with the handler's name", jobID)
+		r.Field = "unique_key"
+		return result.Item{Refusal: r}
 	}
-	item := keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
-	item.HasOtherHandler = j.HandlerHash != 0 && j.HandlerHash != handlerHash(c.Template)
-	return item
+	return keyedReceipt(jobID, j, storagev1.CreateOutcome_CREATE_OUTCOME_EXISTS)
+}
+
+// keyRefusal refuses a change that would let the job j, whose template is t, run regardless of its unique or debounce key.
+func keyRefusal(j *storagev1.Job, t *storagev1.Template, field, change string) *result.Refusal {
+	if j.UniqueKey == "" && j.DebounceKey == "" || !t.GetSafeDefaults() {
+		return nil
+	}
+	return &result.Refusal{
+		Code: result.FailedPrecondition, Field: field,
+		Message: "a job with a unique or debounce key cannot be " + change + ", because its key would not apply; create a new job with the key instead",
+	}
 }
 
 // createNextOfKey creates a job that becomes the newest of its key.

@@ -1,13 +1,13 @@
 package jobs
 
 import (
-	"bytes"
 	"strconv"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -53,7 +53,7 @@ func (cr *Creator) displacedReceipt(c *storagev1.CreateJob) (item result.Item, o
 	if rec == nil {
 		return item, false
 	}
-	if !bytes.Equal(rec.Hash, c.Hash) {
+	if !spec.IsHashOf(rec.Hash, c) {
 		return result.Item{Refusal: cr.keyConflict("idempotency_key")}, true
 	}
 	cr.Tx.Meta.DuplicatesTotal++

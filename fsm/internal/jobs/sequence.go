@@ -29,7 +29,7 @@ func (cr *Creator) createInSequence(c *storagev1.CreateJob, refused refusedSeque
 func (cr *Creator) dependencyRefusal(c *storagev1.CreateJob) *result.Refusal {
 	switch t := c.Template; {
 	case t.Sequence == nil && len(t.Steps) == 0 && t.CleanupTimeoutMs == 0 && !t.AtMostOnce:
-		return nil
+		return spec.ValidDefaultsAtLevel(t, cr.Tx.Meta.Level)
 	case cr.Tx.Meta.Level < bound.WorkflowLevel:
 		return result.Refuse(result.FailedPrecondition, "sequences and workflows need state machine level %d", bound.WorkflowLevel)
 	case c.AfterRefusal:

@@ -58,6 +58,9 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition,
 			"the one-shot job is in progress; it can be triggered only before it fires or after it ends")}
 	}
+	if r := keyRefusal(j, t, "id", "triggered"); r != nil {
+		return result.Result{Refusal: r}
+	}
 	if r := cmp.Or(tr.Settings.NewWorkRefusal(c.OverQuota, t.Queue), tr.Settings.StepDrainRefusal(t)); r != nil {
 		return result.Result{Refusal: r}
 	}
@@ -108,5 +111,5 @@ func strictTriggerRefusal(j *storagev1.Job) *result.Refusal {
 		return nil
 	}
 	return result.Refuse(result.FailedPrecondition,
-		"the job has an unfinished execution and strict_overlap is set; trigger it when that has ended, or cancel that execution")
+		"the job has an unfinished execution and its overlap policy allows only one; trigger it when that has ended, or cancel that execution")
 }

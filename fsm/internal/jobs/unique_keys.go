@@ -35,6 +35,19 @@ func (u *UniqueKeys) newest(c *storagev1.CreateJob) (jobID string, j *storagev1.
 
 // newestBefore is newest among the jobs of the key that are older than laterID, unless that is empty.
 func (u *UniqueKeys) newestBefore(c *storagev1.CreateJob, laterID string) (jobID string, j *storagev1.Job, r *result.Refusal) {
+	if jobID, j, r = u.rowBefore(c, laterID); !isInQueue(j, c.Template.Queue) {
+		return "", nil, r
+	}
+	return jobID, j, nil
+}
+
+// isInQueue reports whether the one-shot job j, which may be nil, is in a queue and not deleted.
+func isInQueue(j *storagev1.Job, queue string) bool {
+	return j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED && j.Queue == queue
+}
+
+// rowBefore is newestBefore, but also returns a job that has been deleted or moved.
+func (u *UniqueKeys) rowBefore(c *storagev1.CreateJob, laterID string) (jobID string, j *storagev1.Job, r *result.Refusal) {
 	prefix := append(keys.TenantPrefix(keys.KindJob, c.Tenant), c.JobId...)
 	start, skipped := prefix, 0
 	if laterID != "" {
@@ -52,9 +65,6 @@ func (u *UniqueKeys) newestBefore(c *storagev1.CreateJob, laterID string) (jobID
 	if skipped > MaxKeyLookalikes {
 		return "", nil, result.Refuse(result.FailedPrecondition,
 			"more than %d jobs without this key have ids that start with %q, which the key needs; use another key", MaxKeyLookalikes, c.JobId)
-	}
-	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Queue != c.Template.Queue {
-		return "", nil, nil
 	}
 	return jobID, j, nil
 }
@@ -138,7 +148,7 @@ func (u *UniqueKeys) Renew(key []byte, rec *storagev1.IdempotencyRecord) {
 	}
 }
 
-// noteHandler records the handler of a job with a unique key, so that a create for another handler can be warned of the clash.
+// noteHandler records the handler of a job with a unique key, so that a create for another handler can be refused.
 func noteHandler(tx *txn.Tx, j *storagev1.Job, t *storagev1.Template) {
 	if j.UniqueKey != "" && tx.Meta.Level >= bound.KeyOptionsLevel {
 		j.HandlerHash = handlerHash(t)

@@ -207,6 +207,9 @@ func (u *update) check() *result.Refusal {
 		if j.Sequence != nil {
 			return spec.SequenceRefusal("queue", "moved to another queue")
 		}
+		if r := keyRefusal(j, u.template(), "queue", "moved to another queue"); r != nil {
+			return r
+		}
 		if r := u.Settings.DrainRefusal(c.Template.GetQueue()); r != nil {
 			return r
 		}

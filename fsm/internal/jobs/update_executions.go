@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -103,7 +104,7 @@ func (u *update) keysInQueue(queue string) (rowKeys [][]byte) {
 func (u *update) overlapAfter() (policy storagev1.Overlap, strict bool) {
 	policy, strict = u.j.Overlap, u.j.StrictOverlap
 	if u.has("overlap") {
-		policy = u.c.Overlap
+		policy, strict = u.c.Overlap, strict || spec.IsStrictByDefault(u.c.Overlap, u.c.Template)
 	}
 	if u.has("strict_overlap") {
 		strict = u.c.StrictOverlap

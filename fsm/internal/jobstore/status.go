@@ -179,7 +179,11 @@ func (st *Status) Successor(e *storagev1.Execution) string {
 	if e.FirstStartedMs == 0 || !e.OneShot || !strings.HasPrefix(e.JobId, "{") {
 		return ""
 	}
-	return st.JobOf(e).GetSupersededBy()
+	j := st.JobOf(e)
+	if j.GetSuccessor() != "" && rows.IsSupersedable(e) {
+		return j.Successor
+	}
+	return j.GetSupersededBy()
 }
 
 // MustEnd reports whether e must end instead of being retried, because its job was

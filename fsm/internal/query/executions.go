@@ -107,22 +107,6 @@ func LiveExecutionKeys(r rows.Reader, tenant, jobID string, limit int) (keys [][
 	return search.NewFinder(r, bound.MaxHintRows).Live(tenant, jobID, limit)
 }
 
-func HasRunningPredecessor(r rows.Reader, tenant, jobID string) bool {
-	if _, marked := r.Get(keys.Stop(tenant, jobID)); !marked {
-		return false
-	}
-	j := rows.ReadJob(r, tenant, jobID)
-	return len(search.NewFinder(r, bound.MaxHintRows).Predecessors(tenant, jobID, j.GetIncarnation())) > 0
-}
-
-func HasOtherLiveExecution(r rows.Reader, tenant, jobID, executionID string) bool {
-	rowKeys, _ := liveRuns(r, tenant, jobID, 2, bound.MaxFindRows)
-	return slices.ContainsFunc(rowKeys, func(key []byte) bool {
-		e := rows.ExecutionAt(r, key)
-		return e != nil && keys.ExecutionID(e) != executionID
-	})
-}
-
 func LeftBehind(r rows.Reader, tenant, jobID string) (left []*storagev1.Execution) {
 	j := rows.ReadJob(r, tenant, jobID)
 	if j == nil || series.IsOneShot(j) || j.Template == nil {

@@ -206,8 +206,7 @@ func (o *OutcomeReader) summary(kind byte, e *storagev1.Execution) StoredOutcome
 	case kind == keys.KindLeased:
 		out.DueMS = max(e.DeadlineMs, rows.GraceStartMS(o.meta, e, o.meta.LeaderSinceMs)+e.LeaseLengthMs)
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
-		head := rows.ReadHead(o.f.Rows, e)
-		out.DueMS, out.Follows = max(out.DueMS, head.GetWakeMs()), head != nil && head.Position != rows.Position(e)
+		out.DueMS, out.Follows = max(out.DueMS, rows.ReadHead(o.f.Rows, e).GetWakeMs()), blockerOf(o.f.Rows, e) != ""
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING:
 		out.DueMS = max(out.DueMS, rows.ReadRun(o.f.Rows, new(keys.IdentityOf(e))).GetWakeMs())
 	}

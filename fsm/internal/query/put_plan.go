@@ -29,7 +29,7 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	res := result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 	planned := &storagev1.Job{State: storagev1.JobState_JOB_STATE_ACTIVE, CreatedMs: nowMS, UpdatedMs: nowMS}
 	if j != nil {
-		want = spec.KeepPins(want, j.Template, settings.ReadRetry(r, want.Template))
+		want = spec.KeepDefaults(want, j, j.Template, settings.ReadRetry(r, want.Template))
 		planned = j.CloneVT()
 		planned.State, planned.NextMs = view.State, view.NextMS
 		if res = view.planOver(r, want, level); res.Refusal != nil {
@@ -57,6 +57,12 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	spec.DefineJob(planned, want, schedule)
 	spec.DefineRecurring(planned, want)
 	planned.Template, planned.QueueRetry = want.Template.CloneVT(), settings.ReadRetry(r, want.Template)
+	if j != nil { // the job keeps its defaults
+		planned.Template.SafeDefaults = j.Template.GetSafeDefaults()
+		if want.Overlap == j.Overlap {
+			planned.StrictOverlap = want.StrictOverlap
+		}
+	}
 	if planned.Overlap == storagev1.Overlap_OVERLAP_SKIP {
 		planned.QueuedMs = nil
 	}

@@ -14,6 +14,10 @@ import (
 
 // FindHead implements fsm.FindHead.
 func FindHead(r rows.Reader, e *storagev1.Execution) OneShot {
+	if e.Template.GetSequence() == nil {
+		found, _ := FindOneShot(r, e.Tenant, blockerOf(r, e))
+		return found
+	}
 	head := rows.ReadHead(r, e)
 	if found, ok := FindOneShot(r, e.Tenant, head.GetJobId()); ok && found.ID.Incarnation == head.GetIncarnation() {
 		return found

@@ -15,11 +15,20 @@ import (
 // withBlocker names in a blocked execution the job that it waits for, and returns it. e may be nil.
 func withBlocker(r rows.Reader, e *storagev1.Execution) *storagev1.Execution {
 	if e.GetState() == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED {
-		if head := rows.ReadHead(r, e); head.GetPosition() != rows.Position(e) { // a new head may not have been woken yet
-			e.BlockedBy = head.GetJobId()
-		}
+		e.BlockedBy = blockerOf(r, e)
 	}
 	return e
+}
+
+// blockerOf returns the job that the blocked execution e waits for, or "" if e only has yet to be woken.
+func blockerOf(r rows.Reader, e *storagev1.Execution) string {
+	if e.Template.GetSequence() == nil {
+		return search.AwaitedPredecessor(r, e.Tenant, e.JobId, rows.ReadJob(r, e.Tenant, e.JobId))
+	}
+	if head := rows.ReadHead(r, e); head.GetPosition() != rows.Position(e) {
+		return head.GetJobId()
+	}
+	return ""
 }
 
 // RunView is a workflow run with the progress of its steps.

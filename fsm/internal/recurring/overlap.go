@@ -186,7 +186,7 @@ func (s *Scheduler) AdoptPredecessors(tenant, jobID string, j *storagev1.Job) *r
 	s.Tx.Searched += f.Spent
 	if f.Exceeded() || len(keys) > bound.MaxAdoptedExecutions {
 		return result.Refuse(result.ResourceExhausted,
-			"too many executions are running to apply strict_overlap to those of the deleted job with this id; try again later")
+			"too many executions are running to apply the overlap policy to those of the deleted job with this id; try again later")
 	}
 	s.TrackLive(j, keys)
 	return nil

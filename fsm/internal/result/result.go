@@ -91,11 +91,8 @@ type Item struct {
 	JobID   string
 	Version uint64
 	Create  storagev1.CreateOutcome
-	// HasOtherHandler means that the job that holds the unique key is for another handler.
-	// RetryingJobID is the debounce key's previous job, if that is running or waiting for a retry.
-	// Both are only for warnings, and a duplicate has neither.
-	HasOtherHandler bool
-	RetryingJobID   string
+	// RetryingJobID is no longer set.
+	RetryingJobID string
 	// DeadlineMS and CancelRequested are the result of a heartbeat.
 	DeadlineMS      int64
 	CancelRequested bool

@@ -10,7 +10,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// AwaitsOthers reports whether a held execution in this state waits for its sequence or its steps, and not for the end of a pause.
+// AwaitsOthers reports whether a held execution in this state waits for another job or its steps, and not for the end of a pause.
 func AwaitsOthers(state storagev1.ExecutionState) bool {
 	return state == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED || state == storagev1.ExecutionState_EXECUTION_STATE_RUNNING
 }
@@ -32,6 +32,9 @@ func UnblockedMS(e *storagev1.Execution) int64 {
 // NeverExpires is the expiry time of a dead letter that keeps its position in a sequence. It is later than any other.
 const NeverExpires = bound.MaxInstantMS + bound.MaxDurationMS + 1
 
+// KeptUntilPurged is the expiry time of any other dead letter whose queue has no retention for it.
+const KeptUntilPurged = NeverExpires - 1
+
 // HoldsPosition reports whether e, which may be nil, is a dead letter that is still in its sequence.
 func HoldsPosition(e *storagev1.Execution) bool { return e.GetExpiresMs() == NeverExpires }
 
@@ -51,6 +54,10 @@ func ScanFollowers(r Reader, from keys.SequenceRef, fn func(*storagev1.SequenceM
 		return fn(m)
 	})
 }
+
+// IsSupersedable reports whether a debounced successor cancels e instead of waiting for its retries. Work that has steps runs to its
+// end, because it would otherwise be left half done.
+func IsSupersedable(e *storagev1.Execution) bool { return !IsRun(e) && !e.HasJournal }
 
 // IsRun reports whether e is a workflow run.
 func IsRun(e *storagev1.Execution) bool { return len(e.GetTemplate().GetSteps()) > 0 }

@@ -110,3 +110,15 @@ func UnleasedOneShot(r rows.Reader, tenant, jobID string) (e *storagev1.Executio
 	}
 	return f.InStream(&id, j.Queue, j.Priority, j.FairnessKey)
 }
+
+// AwaitedPredecessor returns the unfinished job that the debounced job j has to wait for, or "". j may be nil.
+func AwaitedPredecessor(r rows.Reader, tenant, jobID string, j *storagev1.Job) string {
+	if j.GetPredecessor() == "" {
+		return ""
+	}
+	old := rows.ReadJob(r, tenant, j.Predecessor)
+	if old.GetSuccessor() != jobID || old.State == storagev1.JobState_JOB_STATE_DELETED || LocateOneShot(r, tenant, j.Predecessor, old).Finished {
+		return ""
+	}
+	return j.Predecessor
+}

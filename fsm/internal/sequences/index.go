@@ -158,14 +158,16 @@ func (x *Index) Leave(e *storagev1.Execution) {
 	}
 }
 
-// IsHead reports whether e is the first job of its sequence.
+// IsHead reports whether e is the first job of its sequence, or is in none.
 func (x *Index) IsHead(e *storagev1.Execution) bool {
-	return rows.ReadHead(x.Tx, e).GetPosition() == rows.Position(e)
+	return !isMember(e) || rows.ReadHead(x.Tx, e).GetPosition() == rows.Position(e)
 }
 
 // Defer leaves the wake of the head e to a later entry.
 func (x *Index) Defer(e *storagev1.Execution) {
-	ref, head := x.locate(e)
-	head.WakeMs = x.Wakes.SetTimer(keys.IdentityOf(e))
-	x.Tx.Put(ref.Key(), head)
+	if atMS := x.Wakes.SetTimer(keys.IdentityOf(e)); isMember(e) {
+		ref, head := x.locate(e)
+		head.WakeMs = atMS
+		x.Tx.Put(ref.Key(), head)
+	}
 }

@@ -19,3 +19,7 @@ func UsesAtMostOnce(t *storagev1.Template) bool {
 func AtMostOnceError(cause string) string {
 	return cause + "; the job starts at most once, so it is not delivered again"
 }
+
+// OnlyAttemptError is the error of an execution whose only attempt was released after it had started. It is stored in rows and must not
+// change.
+const OnlyAttemptError = "released unfinished by its worker, as at a shutdown; the job has only one attempt, so it is not delivered again"

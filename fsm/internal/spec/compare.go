@@ -51,8 +51,9 @@ func isNoDelay(delayMS int64) bool { return delayMS == 0 || delayMS == 1 }
 // key. Records do not store payloads.
 func PutDifference(want *storagev1.CreateJob, rec *storagev1.IdempotencyRecord) []string {
 	have := rec.Job.GetTemplate()
+	want = KeepDefaults(want, rec.Job, have, nil)
 	fields := JobDifference(want, rec.Job, SameSchedule(want.Schedule, rec.Job))
-	fields = append(fields, TemplateDifference(KeepPins(want, have, nil).Template, have, want.Template.GetPayload())...)
+	fields = append(fields, TemplateDifference(want.Template, have, want.Template.GetPayload())...)
 	if len(fields) == 0 {
 		fields = []string{"payload"}
 	}
@@ -82,7 +83,7 @@ func UpdateDifference(c *storagev1.UpdateJob, rec *storagev1.IdempotencyRecord) 
 
 // SameDefinition reports whether a job was last defined by the very same request.
 func SameDefinition(want *storagev1.CreateJob, j *storagev1.Job) bool {
-	return bytes.Equal(j.PutHash, want.Hash) || j.Version == 1 && bytes.Equal(j.CreateHash, want.Hash)
+	return IsHashOf(j.PutHash, want) || j.Version == 1 && IsHashOf(j.CreateHash, want)
 }
 
 // UnhashedRetryDiffers reports whether a request's retry policy differs from that of the stored
@@ -90,7 +91,8 @@ func SameDefinition(want *storagev1.CreateJob, j *storagev1.Job) bool {
 // was omitted or given its default, and whether the maximum delay was omitted or is one hour.
 func UnhashedRetryDiffers(want *storagev1.CreateJob, t *storagev1.Template) bool {
 	a, b := t.GetRetry(), want.Template.GetRetry()
-	return t != nil && (a.GetMaxDelayMs() != b.GetMaxDelayMs() || a.GetPinned() != b.GetPinned())
+	return t != nil && (a.GetMaxDelayMs() != b.GetMaxDelayMs() || a.GetPinned() != b.GetPinned() ||
+		want.Template.GetSafeDefaults() && !sameRetry(a, b))
 }
 
 // JobDifference lists the fields outside the template in which a request differs from a job.

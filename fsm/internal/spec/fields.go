@@ -53,7 +53,11 @@ var templateFields = []templateField{
 	scalarField("content_type", 1, func(t *storagev1.Template) *string { return &t.ContentType }),
 	scalarField("payload_ref", 1, func(t *storagev1.Template) *string { return &t.PayloadRef }),
 	fieldOf("headers", 1, sameKeyValues, func(t *storagev1.Template) *[]*storagev1.KeyValue { return &t.Headers }),
-	fieldOf("retry", 1, sameRetry, func(t *storagev1.Template) **storagev1.RetryPolicy { return &t.Retry }),
+	{
+		name: "retry", level: 1,
+		same:   func(a, b *storagev1.Template) bool { return sameRetry(a.GetRetry(), b.GetRetry()) },
+		update: func(t, from *storagev1.Template) { t.Retry = retryOver(from, t) },
+	},
 	scalarField("lease", 1, func(t *storagev1.Template) *int64 { return &t.LeaseMs }),
 	scalarField("start_deadline", 1, func(t *storagev1.Template) *int64 { return &t.StartDeadlineMs }),
 	scalarField("attempt_timeout", bound.JobFeaturesLevel, func(t *storagev1.Template) *int64 { return &t.AttemptTimeoutMs }),
@@ -103,10 +107,15 @@ func ValidRetry(p *storagev1.RetryPolicy) *result.Refusal {
 }
 
 func sameRetry(a, b *storagev1.RetryPolicy) bool {
+	return sameValues(a, b) && a.GetPinned() == b.GetPinned()
+}
+
+// sameValues is sameRetry without the pins.
+func sameValues(a, b *storagev1.RetryPolicy) bool {
 	return a.GetMaxAttempts() == b.GetMaxAttempts() && a.GetFirstDelayMs() == b.GetFirstDelayMs() &&
 		a.GetFactorThousandths() == b.GetFactorThousandths() && a.GetMaxDelayMs() == b.GetMaxDelayMs() &&
 		a.GetJitterThousandths() == b.GetJitterThousandths() && a.GetMaxLost() == b.GetMaxLost() &&
-		a.GetMaxElapsedMs() == b.GetMaxElapsedMs() && a.GetStrictMaxElapsed() == b.GetStrictMaxElapsed() && a.GetPinned() == b.GetPinned()
+		a.GetMaxElapsedMs() == b.GetMaxElapsedMs() && a.GetStrictMaxElapsed() == b.GetStrictMaxElapsed()
 }
 
 // jobSettings is the part of a definition that Job, CreateJob and UpdateJob each have a copy of.
@@ -168,7 +177,8 @@ func DefineJob(j *storagev1.Job, c *storagev1.CreateJob, schedule *storagev1.Sch
 
 // DefineRecurring gives j the settings of c that only recurring jobs have.
 func DefineRecurring(j *storagev1.Job, c *storagev1.CreateJob) {
-	j.Overlap, j.StrictOverlap, j.CatchUpPerMinute, j.PauseAfterFailures = c.Overlap, c.StrictOverlap, c.CatchUpPerMinute, c.PauseAfterFailures
+	j.Overlap, j.StrictOverlap = c.Overlap, c.StrictOverlap || IsStrictByDefault(c.Overlap, c.Template)
+	j.CatchUpPerMinute, j.PauseAfterFailures = c.CatchUpPerMinute, c.PauseAfterFailures
 }
 
 // UpdateFrom returns an update that copies the named fields of c to a job.

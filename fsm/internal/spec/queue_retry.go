@@ -1,16 +1,14 @@
 package spec
 
 import (
-	"cmp"
-
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// A job's retry policy is stored with the built-in defaults filled in, and every level has done so.
-// A field therefore follows the queue's policy if it has its default value, unless the job has
-// pinned it by setting that value. That costs ordinary jobs no storage, and covers the jobs that
-// were created before queues had policies.
+// A job's retry policy is stored with the defaults of version 0.1.0 in the fields that it omits, and every
+// level has done so. A field therefore follows the queue's policy, or the defaults in defaults.go, if it has
+// that value, unless the job has pinned it by setting the value. That costs ordinary jobs no storage, and
+// covers the jobs that were created before queues had policies.
 //
 // The two policies are merged when an attempt is about to start, and the execution keeps the result.
 // An attempt is thus judged by the policy that its worker received.
@@ -49,9 +47,9 @@ func OwnRetryFields(p *storagev1.RetryPolicy) RetryFields {
 	return own
 }
 
-// MergeRetry returns a job's policy, with the queue's values in the fields that it does not set itself.
+// mergeRetry returns a job's policy, with the queue's values in the fields that it does not set itself.
 // It returns job itself if either policy is nil.
-func MergeRetry(job, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
+func mergeRetry(job, queue *storagev1.RetryPolicy) *storagev1.RetryPolicy {
 	if job == nil || queue == nil {
 		return job
 	}
@@ -79,7 +77,10 @@ func RetryOf(e *storagev1.Execution) *storagev1.RetryPolicy {
 	if e.Template.GetAtMostOnce() {
 		return singleAttempt
 	}
-	return cmp.Or(e.Retry, e.Template.GetRetry())
+	if e.Retry != nil {
+		return e.Retry
+	}
+	return EffectiveRetry(e.Template, nil)
 }
 
 // PrepareRetry gives e, which is not running, the policy of its next attempt. queue may be nil.
@@ -87,28 +88,15 @@ func PrepareRetry(e *storagev1.Execution, queue *storagev1.RetryPolicy) {
 	if queue == nil && e.Retry == nil {
 		return
 	}
-	job := e.Template.GetRetry()
-	p := MergeRetry(job, queue)
-	if next := e.Attempt - e.BudgetBase + 1; p != nil && next > p.MaxAttempts {
+	p := EffectiveRetry(e.Template, queue)
+	switch next := e.Attempt - e.BudgetBase + 1; {
+	case p != nil && next > p.MaxAttempts:
 		// The queue's limit was lowered after this attempt had been granted. It becomes the last one.
-		p = p.CloneVT()
-		p.MaxAttempts = next
-	}
-	if e.Retry = p; p == job {
+		e.Retry = p.CloneVT()
+		e.Retry.MaxAttempts = next
+	case queue == nil:
 		e.Retry = nil
+	default:
+		e.Retry = p
 	}
-}
-
-// KeepPins returns the definition that a put applies over the stored template t, which may be nil. While the queue has no
-// policy, omitting a field means the same as giving its default, so that difference alone does not change the job.
-func KeepPins(want *storagev1.CreateJob, t *storagev1.Template, queue *storagev1.RetryPolicy) *storagev1.CreateJob {
-	stored := t.GetRetry()
-	if queue != nil || stored == nil || want.Template.GetRetry() == nil || want.Template.Retry.Pinned == stored.Pinned {
-		return want
-	}
-	kept := want.CloneVT()
-	if kept.Template.Retry.Pinned = stored.Pinned; !sameRetry(kept.Template.Retry, stored) {
-		return want
-	}
-	return kept
 }

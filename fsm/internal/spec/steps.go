@@ -121,6 +121,9 @@ func IsCleanup(s *storagev1.Step) bool {
 
 // ValidRunAtLevel refuses a template, which may be nil, if one of its options or steps needs a later level.
 func ValidRunAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
+	if r := ValidDefaultsAtLevel(t, level); r != nil {
+		return r
+	}
 	if level < bound.AtMostOnceLevel && UsesAtMostOnce(t) {
 		return result.Refuse(result.FailedPrecondition, "at_most_once needs state machine level %d", bound.AtMostOnceLevel)
 	}
@@ -165,10 +168,10 @@ func stepPriority(run *storagev1.Template, s *storagev1.Step) uint32 {
 func StepTemplate(run *storagev1.Template, s *storagev1.Step) *storagev1.Template {
 	t := &storagev1.Template{
 		Queue: cmp.Or(s.Queue, run.Queue), Priority: stepPriority(run, s), FairnessKey: run.FairnessKey, ContentType: s.ContentType,
-		Retry: cmp.Or(s.Retry, run.Retry), LeaseMs: cmp.Or(s.LeaseMs, run.LeaseMs), RetentionMs: run.RetentionMs,
+		Retry: stepRetry(run, s), LeaseMs: cmp.Or(s.LeaseMs, run.LeaseMs), RetentionMs: run.RetentionMs,
 		AttemptTimeoutMs: cmp.Or(s.AttemptTimeoutMs, run.AttemptTimeoutMs), CleanupTimeoutMs: run.CleanupTimeoutMs,
-		AtMostOnce: run.AtMostOnce || s.AtMostOnce,
-		Headers:    append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
+		AtMostOnce: run.AtMostOnce || s.AtMostOnce, SafeDefaults: run.SafeDefaults,
+		Headers: append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
 	}
 	for _, header := range s.Headers {
 		SetHeader(t, header.GetKey(), header.GetValue())

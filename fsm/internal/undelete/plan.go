@@ -201,7 +201,7 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 		}
 		return
 	}
-	j.Runs, j.SupersededBy = max(j.Runs, tombstone.Runs), tombstone.SupersededBy
+	j.Runs, j.SupersededBy, j.Successor = max(j.Runs, tombstone.Runs), tombstone.SupersededBy, tombstone.Successor
 	if series.IsOneShot(j) {
 		p.reschedule(tombstone.Schedule.GetAtMs())
 	}

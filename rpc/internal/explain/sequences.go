@@ -1,6 +1,8 @@
 package explain
 
 import (
+	"fmt"
+
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/text/shellword"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -11,13 +13,21 @@ func isBlocked(e *storagev1.Execution) bool {
 	return e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED
 }
 
-// blocked explains an execution by the head of its sequence. That is in the same tenant and queue, so the caller may read it.
+// blocked explains an execution by the head of its sequence, or the predecessor of its debounce key. That is in the same tenant and queue,
+// so the caller may read it.
 func (in *Input) blocked(e *storagev1.Execution) finding {
-	key := e.Template.GetSequence().GetKey()
-	if e.BlockedBy == "" {
-		return note(v1.Reason_REASON_SEQUENCE, "The job has just become the first of sequence %q, and is about to be unblocked.", key)
+	role := "the previous job of its debounce key"
+	if sequence := e.Template.GetSequence(); sequence != nil {
+		role = fmt.Sprintf("the first of sequence %q", sequence.Key)
 	}
-	f := blocker(v1.Reason_REASON_SEQUENCE, "The job waits for job %s, the first of sequence %q, which %s.", e.BlockedBy, key, headState(in.Head))
+	switch {
+	case e.BlockedBy != "":
+	case e.Template.GetSequence() != nil:
+		return note(v1.Reason_REASON_SEQUENCE, "The job has just become %s, and is about to be unblocked.", role)
+	default:
+		return note(v1.Reason_REASON_SEQUENCE, "The job waits for %s to stop, and is then unblocked.", role)
+	}
+	f := blocker(v1.Reason_REASON_SEQUENCE, "The job waits for job %s, %s, which %s.", e.BlockedBy, role, headState(in.Head))
 	switch head := in.Head.Execution; {
 	case in.Head.Deleted:
 		return f

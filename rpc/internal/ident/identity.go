@@ -77,13 +77,14 @@ func HashOf(domain string, m marshaler) []byte {
 const createHashBytes = 8
 
 // HashCreate hashes a create whose Hash is not set yet. Trace headers are excluded, because a retry may belong to another
-// trace.
-func HashCreate(c *storagev1.CreateJob) []byte {
+// trace. The two results are independent hashes, one for a job without safe defaults and one for a job with them.
+func HashCreate(c *storagev1.CreateJob) (former, safe []byte) {
 	if headers := c.Template.GetHeaders(); slices.ContainsFunc(headers, isTraceHeader) {
 		c.Template.Headers = withoutTrace(headers)
 		defer func() { c.Template.Headers = headers }()
 	}
-	return HashOf("create", c)[:createHashBytes]
+	sum := HashOf("create", c)
+	return sum[:createHashBytes], sum[createHashBytes:]
 }
 
 // isTraceHeader reports whether a header is one of the W3C's trace context.

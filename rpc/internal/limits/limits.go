@@ -95,7 +95,7 @@ const (
 
 	MinAttempts     = 1
 	MaxAttempts     = 1_000
-	DefaultAttempts = 5
+	DefaultAttempts = 20
 	// DefaultMaxLost allows for one lease lost to a crashed machine and a second to a restart. A third consecutive loss is
 	// blamed on the execution. It is less than DefaultAttempts, so that such an execution ends as poisoned rather than as
 	// failed.
@@ -108,7 +108,7 @@ const (
 
 	DefaultFirstDelay = time.Second
 	MaxFirstDelay     = 24 * time.Hour
-	DefaultMaxDelay   = time.Hour
+	DefaultMaxDelay   = 10 * time.Minute
 	MaxRetryDelay     = 7 * 24 * time.Hour
 
 	MinLease            = time.Second

@@ -64,11 +64,11 @@ var Table = []Section{
 		{"preview", "`count` of PreviewSchedule", "1 to 1,000; fewer are returned if more than 100,000 times are skipped in between", "10", ""},
 	}},
 	{"Retries, timeouts and retention", []Limit{
-		{"max_attempts", "`retry.max_attempts`", "1 to 1,000", "5", ""},
+		{"max_attempts", "`retry.max_attempts`", "1 to 1,000", "20", ""},
 		{"max_lost", "`retry.max_lost`", "1 to 20", "3", ""},
 		{"first_delay", "`retry.first_delay`", "0 to 24 h", "1 s", ""},
 		{"factor", "`retry.factor_thousandths`", "1,000 to 10,000", "2,000: doubling", ""},
-		{"max_delay", "`retry.max_delay`", "0 to 7 days; 0 lets delays grow to 366 days", "1 h, or `first_delay` if that is longer", ""},
+		{"max_delay", "`retry.max_delay`", "0 to 7 days; 0 lets delays grow to 366 days", "10 min, or `first_delay` if that is longer", ""},
 		{"max_elapsed", "`retry.max_elapsed`", "1 s to 1 year", "no limit", ""},
 		{"jitter", "`retry.jitter_thousandths`", "0 to 1,000", "100", ""},
 		{"retry_after", "`failed.retry_after`", "0 to 7 days", "the retry policy's backoff", ""},
@@ -76,7 +76,7 @@ var Table = []Section{
 		{"lease", "`lease`, `extend`", "1 s to 24 h", "job: 30 s; claim: each job's own lease; heartbeat: the duration originally granted", ""},
 		{"attempt_timeout", "`attempt_timeout` of a job or queue", "1 s to 30 days", "the queue's, or no limit", ""},
 		{"start_deadline", "`start_deadline`", "more than 0, at most 1 year", "never", ""},
-		{"retention", "`retention`, `dead_retention`", "1 h to 1 year; a job's `retention`: from 1 min, but a one-shot job is kept for at least 1 h", "the queue's, else the tenant's, else 3 days; `dead_retention`: 30 days", ""},
+		{"retention", "`retention`, `dead_retention`", "1 h to 1 year; a job's `retention`: from 1 min, but a one-shot job is kept for at least 1 h", "the queue's, else the tenant's, else 3 days; `dead_retention`: until purged", ""},
 	}},
 	{"Priorities, queues and tenants", []Limit{
 		{"priority", "`priority`", "0 to 9", "5", ""},

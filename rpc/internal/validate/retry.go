@@ -12,11 +12,14 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// StrictUnused is the text of the warning strict_max_elapsed_unused.
-const StrictUnused = "retry.strict_max_elapsed has no effect without retry.max_elapsed (--retry-max-elapsed)"
+// An omitted retry setting is hashed and stored as its default of version 0.1.0, whatever it means today. These two have changed since.
+const (
+	omittedAttempts = 5
+	omittedMaxDelay = time.Hour
+)
 
-// Retry translates the retry policy of a job or a queue, each unset field by its default. The caller must then call
-// RaiseDefaultMaxDelay.
+// Retry translates the retry policy of a job or a queue to the form that request hashes cover. The caller must then call CompleteRetry
+// or WithSafeDefaults.
 func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
 	// The path is built only for a duration that is set, which keeps an ordinary create from allocating it.
 	duration := func(name string, d *durationpb.Duration, def, low, high time.Duration) int64 {
@@ -26,10 +29,10 @@ func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.R
 		return v.Duration(field+name, d, def, low, high)
 	}
 	out := &storagev1.RetryPolicy{
-		MaxAttempts:       cmp.Or(r.GetMaxAttempts(), limits.DefaultAttempts),
+		MaxAttempts:       cmp.Or(r.GetMaxAttempts(), omittedAttempts),
 		FirstDelayMs:      duration(".first_delay", r.GetFirstDelay(), limits.DefaultFirstDelay, 0, limits.MaxFirstDelay),
 		FactorThousandths: cmp.Or(r.GetFactorThousandths(), limits.DefaultFactor),
-		MaxDelayMs:        duration(".max_delay", r.GetMaxDelay(), limits.DefaultMaxDelay, 0, limits.MaxRetryDelay),
+		MaxDelayMs:        duration(".max_delay", r.GetMaxDelay(), omittedMaxDelay, 0, limits.MaxRetryDelay),
 		JitterThousandths: limits.DefaultJitter,
 		MaxElapsedMs:      duration(".max_elapsed", r.GetMaxElapsed(), 0, limits.MinRetryElapsed, limits.MaxRetryElapsed),
 		StrictMaxElapsed:  r.GetStrictMaxElapsed(),
@@ -58,12 +61,32 @@ func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.R
 	return out
 }
 
-// RaiseDefaultMaxDelay raises a policy's maximum delay to its first delay, unless the requested policy has a maximum of its own.
+// CompleteRetry turns the result of Retry into the stored form of a job's policy. It raises an omitted maximum delay to the first delay,
+// and pins the settings that were given but would count as omitted.
 //
-// For a job, it must run after the request has been hashed. Hashes cover defaults, and those that version 0.1.0 stored have a
-// maximum of limits.DefaultMaxDelay whatever the first delay. A retry must produce the same hash on every version.
-func RaiseDefaultMaxDelay(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) {
+// It must run after the request has been hashed, because version 0.1.0 did neither, and a retry must produce the same hash on every version.
+func CompleteRetry(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) {
 	if requested.GetMaxDelay() == nil {
 		policy.MaxDelayMs = max(policy.MaxDelayMs, policy.FirstDelayMs)
 	}
+	var given uint32
+	for field := range requested.ProtoReflect().Range {
+		given |= 1 << (field.Number() - 1)
+	}
+	policy.Pinned = given &^ fsm.OwnRetryFields(policy)
+}
+
+// WithSafeDefaults returns a copy of the result of Retry in which each omitted setting has today's default.
+func WithSafeDefaults(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
+	t := &storagev1.Template{Retry: policy.CloneVT(), SafeDefaults: true}
+	CompleteRetry(t.Retry, requested)
+	return fsm.EffectiveRetry(t, nil).CloneVT()
+}
+
+// WithFormerDefaults returns the policy that versions up to 0.5.0 stored for a queue, by which a create that they accepted is recognized.
+func WithFormerDefaults(requested *carillonv1.RetryPolicy) *storagev1.RetryPolicy {
+	policy := new(Violations).Retry("", requested)
+	CompleteRetry(policy, requested)
+	policy.Pinned = 0
+	return policy
 }

@@ -35,7 +35,7 @@ func (ix *Index) ReleaseUnseen(e *storagev1.Execution) {
 	})
 	sh.releases = append(sh.releases, &storagev1.Completion{
 		ExecutionId: fsm.ExecutionID(e), Fencing: e.Fencing, Worker: e.Worker,
-		Outcome: storagev1.Outcome_OUTCOME_RELEASED, Unstarted: e.Template.GetAtMostOnce(),
+		Outcome: storagev1.Outcome_OUTCOME_RELEASED, Unstarted: fsm.StartsOnce(e),
 	})
 }
 

@@ -34,8 +34,7 @@ func (s *Service) PrepareChild(
 		return nil, nil, err
 	}
 	c.Tenant, c.JobId = parent.Tenant, parent.JobID // it selects the same shard as the id that the state machine will choose
-	ref := validate.JobRef{Tenant: c.Tenant, ID: c.JobId}
-	if err := s.completeRetry(ctx, ref, c.Template, spec.Retry); err != nil {
+	if err := s.completeCreate(ctx, c, spec.Retry); err != nil {
 		return nil, nil, err
 	}
 	s.restoreZeroDelay(c, spec)

@@ -43,10 +43,6 @@ func (s *Service) CreateJob(ctx context.Context, req *carillonv1.CreateJobReques
 	if item.Duplicate {
 		s.warnIfFinished(ctx, validate.JobRef{Tenant: r.Tenant, ID: r.Id})
 	}
-	if w, ok := keyWarning(&item); ok {
-		call.From(ctx).Warnings = append(call.From(ctx).Warnings, w)
-	}
-	s.warnOfOverlap(ctx, create)
 	return &carillonv1.CreateJobResponse{
 		Id: r.Id, Tenant: r.Tenant, Incarnation: r.Incarnation, Version: r.Version, CreateTime: r.CreateTime, NextTime: r.NextTime,
 		NextTimes: times.Next, FiresPerDay: times.FiresPerDay, Outcome: r.Outcome,
@@ -170,9 +166,6 @@ func (s *Service) finishBatch(
 		}
 		receipt := ReceiptOf(creates[i], &item)
 		results[i].Result, results[i].Existed = &carillonv1.BatchCreateJobsResult_Receipt{Receipt: receipt}, req.WithDetails && !addedJob(&item)
-		if w, ok := keyWarning(&item); ok {
-			warnings.add(i, w)
-		}
 		if item.Duplicate && len(duplicates) < MaxFinishedChecks {
 			duplicates[i] = validate.JobRef{Tenant: receipt.Tenant, ID: receipt.Id}
 		}
@@ -299,14 +292,12 @@ func (s *Service) createOf(
 		return nil, err
 	}
 	if fsm.IsKeyed(create) {
-		identifyKeyed(create, key, requestID, index)
+		identifyKeyed(create, req.Job.Retry, key, requestID, index)
 	} else {
-		identify(create, key, requestID, index, req.Job.TagId || via.isTagged())
+		identify(create, req.Job.Retry, key, requestID, index, req.Job.TagId || via.isTagged())
 	}
 	create.CreateBeforeMs, create.AutoTag, create.TagGeneration = deadlineMS, mayAutoTag(req), via.generation // not part of the hash
-	ref := validate.JobRef{Tenant: create.Tenant, ID: create.JobId}
-	s.warnIfStrictUnused(ctx, ref, create.Template.GetQueue(), create.Template.GetRetry())
-	if err := s.completeRetry(ctx, ref, create.Template, req.Job.Retry); err != nil {
+	if err := s.completeCreate(ctx, create, req.Job.Retry); err != nil {
 		return nil, err
 	}
 	s.restoreZeroDelay(create, req.Job)
@@ -320,7 +311,7 @@ func (s *Service) createOf(
 // identify sets the hashes and the job id of a create: the given id, one derived from the idempotency key, one derived from the
 // batch's request id and the item's index, or else a new one. The id begins with the tag of the sequence key or, with tagID, of the
 // fairness key.
-func identify(create *storagev1.CreateJob, key, requestID string, index int, tagID bool) {
+func identify(create *storagev1.CreateJob, retry *carillonv1.RetryPolicy, key, requestID string, index int, tagID bool) {
 	keyHash := uint64(0)
 	switch {
 	case create.JobId != "" && key != "":
@@ -341,7 +332,7 @@ func identify(create *storagev1.CreateJob, key, requestID string, index int, tag
 		create.JobId = idhash.WithTag(create.JobId, create.Template.FairnessKey)
 	}
 	timetable.SetOffset(create.Schedule, create.JobId)
-	create.Hash = ident.HashCreate(create)
+	create.Hash, create.OtherHash = hashCreate(create, retry)
 	create.KeyHash = keyHash // not part of the body
 }
 

@@ -55,7 +55,7 @@ func jobOfRow(ref validate.JobRef, j *storagev1.Job) *carillonv1.Job {
 		Id: ref.ID, Tenant: ref.Tenant, Queue: cmp.Or(t.GetQueue(), j.Queue), Schedule: convert.Schedule(j.Schedule), CatchUp: carillonv1.CatchUp(j.CatchUp),
 		CatchUpWindow: convert.OptionalDuration(j.CatchUpWindowMs), ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(),
 		Labels: convert.Map(j.Labels), Headers: convert.Map(t.GetHeaders()), FairnessKey: cmp.Or(t.GetFairnessKey(), j.FairnessKey),
-		Retry: convert.Retry(fsm.MergeRetry(t.GetRetry(), j.QueueRetry)), OwnRetry: convert.OwnRetry(t.GetRetry()),
+		Retry: convert.Retry(fsm.EffectiveRetry(t, j.QueueRetry)), OwnRetry: convert.OwnRetry(t.GetRetry()),
 		Lease: convert.OptionalDuration(t.GetLeaseMs()), StartDeadline: convert.OptionalDuration(t.GetStartDeadlineMs()),
 		Retention: convert.OptionalDuration(t.GetRetentionMs()), Version: j.Version, Incarnation: j.Incarnation,
 		State: convert.JobStates[j.State], CreateTime: convert.Time(j.CreatedMs), UpdateTime: convert.Time(max(j.CreatedMs, j.UpdatedMs)),

@@ -28,29 +28,12 @@ func inspect[T any](ctx context.Context, shards propose.Client, ref validate.Job
 	return found
 }
 
-// warnOfOverlap warns if the overlap policy of a job that was just created does less than its creator may expect.
-func (s *Service) warnOfOverlap(ctx context.Context, c *storagev1.CreateJob) {
-	switch blocks := c.Overlap > storagev1.Overlap_OVERLAP_ALLOW; {
-	case c.StrictOverlap && !blocks:
-		call.Warn(ctx, "strict_overlap_unused",
-			"strict_overlap has no effect while the overlap policy allows concurrent runs; set overlap, for example to skip (--overlap skip)")
-	case blocks && !c.StrictOverlap && guard.CallerOf(ctx).MayRead(c.Tenant, access.All): // the deleted job may have had any queue
-		if inspect(ctx, s.Shards, validate.JobRef{Tenant: c.Tenant, ID: c.JobId}, false, func(r fsm.Reader) bool { return fsm.HasRunningPredecessor(r, c.Tenant, c.JobId) }) {
-			call.WarnOfState(ctx, "overlap_not_covered", "an execution of the deleted job %q is still running, and the new job may run at the same time; "+
-				"set strict_overlap (--strict-overlap) to apply the overlap policy to it", c.JobId)
-		}
-	}
-}
-
 // triggered is what the warnings about a trigger need to know of its job.
 type triggered struct {
 	job       *carillonv1.Job
 	stoppedBy []string
 	// isPending means that the job is a one-shot job that has yet to fire.
 	isPending bool
-	// escapesPolicy means that the job has a blocking overlap policy that does not cover triggers, and hasOther that it also has
-	// another live execution.
-	escapesPolicy, hasOther bool
 }
 
 // warnOfTrigger warns if a triggered execution does not run yet, or runs in addition to another.
@@ -63,14 +46,11 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 		t.job, t.stoppedBy = jobOf(&view), fsm.NewStops(r, ref.Tenant).Of(view.Job)
 		// A one-shot job that was paused before it fired has no execution.
 		t.isPending = !timetable.IsRecurring(t.job.Schedule) && (view.NextMS != 0 || view.Execution == nil && view.Job.Template != nil)
-		t.escapesPolicy = view.Job.Overlap > storagev1.Overlap_OVERLAP_ALLOW && !view.Job.StrictOverlap
-		t.hasOther = t.escapesPolicy && fsm.HasOtherLiveExecution(r, ref.Tenant, ref.ID, executionID)
 		return t
 	})
 	if t.job == nil || !guard.CallerOf(ctx).MayRead(ref.Tenant, cmp.Or(t.job.Queue, access.All)) {
 		return
 	}
-	warnIfTriggerIgnoresKey(ctx, t.job)
 	var until []string
 	if t.job.State == carillonv1.JobState_JOB_STATE_PAUSED {
 		until = append(until, "the job is resumed")
@@ -85,15 +65,6 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 		call.WarnOfState(ctx, "job_pending", "one-shot job %q is still scheduled for %s, so it runs twice; "+
 			"to run it early instead, cancel execution %s and update the job's schedule (jobs update --in 0s)",
 			ref.ID, t.job.Schedule.GetAt().AsTime().Format(time.RFC3339), executionID)
-	}
-	const remedy = "set strict_overlap (--strict-overlap) to apply the overlap policy to triggers"
-	switch {
-	case t.hasOther:
-		call.WarnOfState(ctx, "overlap_not_covered", "job %q has another unfinished execution, and the triggered one may run at the same time; "+
-			remedy, ref.ID)
-	case t.escapesPolicy && t.job.NextTime != nil:
-		call.WarnOfState(ctx, "overlap_not_covered", "job %q runs again at %s, even if the triggered execution has not finished by then; "+
-			remedy, ref.ID, t.job.NextTime.AsTime().Format(time.RFC3339))
 	}
 }
 

@@ -83,9 +83,6 @@ func (s *Service) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobReques
 		return nil, err
 	}
 	warnOfResets(ctx, u.wholeValues(), before, job)
-	if text := replacedRetry(job.OwnRetry, job.Steps); text != "" && (slices.Contains(u.fields, "retry") || slices.Contains(u.fields, "steps")) {
-		call.Warn(ctx, "retry_replaced", "%s", text) // a retry of the request gets the same job
-	}
 	mayConflict := slices.ContainsFunc(u.fields, func(f string) bool { return f == "at_most_once" || f == "retry" || f == "steps" })
 	if text := overriddenRetry(job.AtMostOnce, job.OwnRetry, job.Steps); text != "" && mayConflict {
 		call.Warn(ctx, "retry_unused", "%s", text)
@@ -93,8 +90,6 @@ func (s *Service) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobReques
 	s.warnIfDead(ctx, u.ref, job)
 	if slices.Contains(u.fields, "queue") && timetable.IsRecurring(job.Schedule) {
 		s.warnOfLeftBehind(ctx, u.ref)
-	} else if slices.Contains(u.fields, "queue") {
-		warnIfKeyLeftBehind(ctx, job)
 	}
 	return &carillonv1.UpdateJobResponse{Job: job}, nil
 }
@@ -140,8 +135,7 @@ func (s *Service) updateOf(ctx context.Context, v *validate.Violations, u *jobUp
 	if update.Hash = u.hash; u.hash == nil {
 		update.Hash = ident.HashUpdate(update)
 	}
-	s.warnIfStrictUnused(ctx, u.ref, u.patch.GetQueue(), update.Template.GetRetry())
-	if err := s.completeRetry(ctx, u.ref, update.Template, u.patch.Retry); err != nil {
+	if err := s.completeTemplate(ctx, u.ref, update.Template, u.patch.Retry); err != nil {
 		return nil, err
 	}
 	now := s.Clock.NowMS()

@@ -7,7 +7,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
@@ -99,9 +98,9 @@ func refuseCreateOptions(v *validate.Violations, spec *carillonv1.JobSpec) {
 }
 
 // identifyKeyed sets the id prefix, the hash and the identity of a create with a unique or debounce key.
-func identifyKeyed(c *storagev1.CreateJob, idempotencyKey, requestID string, index int) {
+func identifyKeyed(c *storagev1.CreateJob, retry *carillonv1.RetryPolicy, idempotencyKey, requestID string, index int) {
 	c.JobId = keyPrefix(c)
-	c.Hash = ident.HashCreate(c)
+	c.Hash, c.OtherHash = hashCreate(c, retry)
 	if c.IdempotencyKey = idempotencyKey; idempotencyKey == "" && requestID != "" {
 		c.IdempotencyKey = ident.JobIDFromBatch(c.Tenant, requestID, index)
 	}
@@ -117,17 +116,4 @@ func addedJob(item *fsm.Item) bool {
 		return item.Version == 1
 	}
 	return true
-}
-
-// keyWarning returns the warning about another job of the key, if an accepted create needs one.
-func keyWarning(item *fsm.Item) (w call.Warning, ok bool) {
-	switch {
-	case item.HasOtherHandler:
-		return call.NewWarning(true, "unique_key_clash", `nothing was created, because job %q has the same unique key, although its header "handler" `+
-			"is different; a key applies to the whole queue, so begin it with the handler's name", []any{item.JobID}), true
-	case item.RetryingJobID != "":
-		return call.NewWarning(true, "debounce_retry_pending", "job %q has the same debounce key and is running or waiting for a retry, so it may be "+
-			"retried after the new job; set supersede_retries (--supersede-retries) to cancel such retries", []any{item.RetryingJobID}), true
-	}
-	return w, false
 }

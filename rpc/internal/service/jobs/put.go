@@ -57,11 +57,9 @@ func (s *Service) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*c
 	}
 	switch {
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED:
-		s.warnOfOverlap(ctx, put.Job)
 		s.warnIfKeyLimitInexact(ctx, put.Job)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && !timetable.IsRecurring(job.Schedule):
 		s.warnIfDead(ctx, ref, job)
-		warnIfKeyLeftBehind(ctx, job)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED && job.State == carillonv1.JobState_JOB_STATE_EXHAUSTED:
 		s.warnIfFinished(ctx, ref)
 	case result.Put == storagev1.PutOutcome_PUT_OUTCOME_CHANGED && timetable.IsRecurring(job.Schedule) && job.Queue != oldQueue:
@@ -121,15 +119,15 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 		return nil, err
 	}
 	timetable.SetOffset(create.Schedule, create.JobId)
-	create.Hash = ident.HashCreate(create)
+	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
+	former, safe := hashCreate(create, job.GetRetry())
+	create.Hash = former
+	put.Hash = ident.HashOf("put", put)
+	create.OtherHash = safe
 	if err := s.checkFrequencyUnlessAccepted(ctx, create, now); err != nil {
 		return nil, err
 	}
-	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
-	put.Hash = ident.HashOf("put", put)
-	ref := validate.JobRef{Tenant: create.Tenant, ID: create.JobId}
-	s.warnIfStrictUnused(ctx, ref, create.Template.GetQueue(), create.Template.GetRetry())
-	if err := s.completeRetry(ctx, ref, create.Template, job.GetRetry()); err != nil {
+	if err := s.completeCreate(ctx, create, job.GetRetry()); err != nil {
 		return nil, err
 	}
 	s.restoreZeroDelay(create, job)

@@ -1,7 +1,6 @@
 package jobs
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 
@@ -47,9 +46,6 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
 	c.Template.Steps = s.parseSteps(v, spec.Steps)
 	checkWorkflow(v, c.Template)
-	if text := replacedRetry(spec.Retry, spec.Steps[:len(c.Template.Steps)]); text != "" {
-		v.Warn("retry_replaced", "%s", text)
-	}
 	if text := overriddenRetry(spec.AtMostOnce, spec.Retry, spec.Steps[:len(c.Template.Steps)]); text != "" {
 		v.Warn("retry_unused", "%s", text)
 	}
@@ -84,7 +80,7 @@ func (s *Service) checkFrequencyUnlessAccepted(ctx context.Context, c *storagev1
 		return nil
 	}
 	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
-	if err != nil || view.Job != nil && (bytes.Equal(view.Job.CreateHash, c.Hash) || bytes.Equal(view.Job.PutHash, c.Hash)) {
+	if err != nil || view.Job != nil && (fsm.IsHashOf(view.Job.CreateHash, c) || fsm.IsHashOf(view.Job.PutHash, c)) {
 		return err
 	}
 	return tooFrequent

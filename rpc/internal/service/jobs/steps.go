@@ -56,8 +56,7 @@ func (s *Service) parseStep(v *validate.Violations, step *carillonv1.Step) *stor
 	if step.Retry != nil {
 		// Unlike a job's policy, this one is complete before it is hashed, because no earlier release has stored such a hash.
 		out.Retry = v.Retry("job.retry", step.Retry)
-		validate.RaiseDefaultMaxDelay(out.Retry, step.Retry)
-		out.Retry.Pinned = fieldsToPin(out.Retry, step.Retry)
+		validate.CompleteRetry(out.Retry, step.Retry)
 	}
 	return out
 }

@@ -57,6 +57,9 @@ func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRe
 		if getErr != nil {
 			return nil, getErr
 		}
+		if r := req.Queue.Retry; r != nil && proto.Equal(current.Retry, validate.WithFormerDefaults(r)) {
+			wanted.Retry = current.Retry
+		}
 		if !sameQueue(current, wanted) {
 			return nil, err
 		}
@@ -314,12 +317,7 @@ func parseRetry(v *validate.Violations, r *carillonv1.RetryPolicy) *storagev1.Re
 	if r == nil {
 		return nil
 	}
-	policy := v.Retry("queue.retry", r)
-	validate.RaiseDefaultMaxDelay(policy, r)
-	if policy.StrictMaxElapsed && policy.MaxElapsedMs == 0 {
-		v.Warn("strict_max_elapsed_unused", validate.StrictUnused)
-	}
-	return policy
+	return validate.WithSafeDefaults(v.Retry("queue.retry", r), r)
 }
 
 // parseQueue validates and translates the settings of a queue.

@@ -244,7 +244,7 @@ func (s *Service) LeaseOf(caller *guard.Caller, e *storagev1.Execution, payload 
 		ContentType: t.GetContentType(), PayloadRef: t.GetPayloadRef(), Headers: convert.Map(t.GetHeaders()), Priority: t.GetPriority(),
 		Kind: carillonv1.ExecutionKind(e.Kind), JobVersion: e.JobVersion, Progress: e.Progress, Backoff: convert.OptionalDuration(fsm.BackoffMS(e)),
 		AttemptTimeout: s.attemptTimeLeft(e), HasJournal: e.HasJournal, UncountedAttempts: e.BudgetBase, ReceivedOrder: e.ReceivedOrder,
-		KeyScope: fsm.KeyScope(e), AtMostOnce: t.GetAtMostOnce(), LastChance: fsm.IsLastChance(e),
+		KeyScope: fsm.KeyScope(e), AtMostOnce: fsm.StartsOnce(e), LastChance: fsm.IsLastChance(e),
 		Recurring: !e.OneShot && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE,
 	}
 }

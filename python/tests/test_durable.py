@@ -82,10 +82,10 @@ def test_a_month_passes_on_the_virtual_clock(app, carillon_server):
     job = subscribe.enqueue()
     carillon_server.advance(30 * DAY)
     assert job.suspension().deadline is None
-    job.signal("deposit", Payment(5))
-    job.signal("deposit", Payment(5))
+    job.signal("deposit", Payment(5), payload_type=Payment)
+    job.signal("deposit", Payment(5), payload_type=Payment)
     with pytest.raises(carillon.CarillonError, match="already_exists"):
-        job.signal("deposit", Payment(6))
+        job.signal("deposit", Payment(6), payload_type=Payment)
     carillon_server.advance(30 * DAY - 1)
     assert job.suspension().deadline == EPOCH + timedelta(days=60)
     app.client.signal_execution(execution_of(app.client, job)["id"], "quit", "moving")

@@ -140,19 +140,18 @@ def test_a_function_runs_after_the_first_lease_length_only_if_the_lease_was_rene
     assert ended.wait(HANG) and ran == ([] if is_lost else ["second"])
 
 
-def test_a_result_that_changes_its_type_is_warned_of(app, work, caplog, queue):
+def test_a_result_that_would_change_its_type_is_refused(app, work):
     def price() -> Decimal:
         return Decimal("19.99")
 
     @app.task
     def double():
-        return [str(current().run("declared", price) * 2), current().run(queue, lambda: price())]
+        assert current().run("declared", price) * 2 == Decimal("39.98")
+        return current().run("undeclared", lambda: price()) * 2
 
     work(app)
-    assert double.enqueue().result(HANG) == ["39.98", "19.99"]
-    assert (
-        f"step {queue!r}: the result is Decimal, but would arrive as str: give the step a function with a return annotation" in caplog.text
-    )
+    with pytest.raises(carillon.JobFailed, match="is Decimal, but would arrive as str: give the step a function with a return annotation"):
+        double.enqueue().result(HANG)
 
 
 def test_waiting_twice_for_a_signal_names_wait_any(app, work):

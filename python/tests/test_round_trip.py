@@ -3,16 +3,17 @@
 import base64
 import enum
 import json
+import re
 import sys
 import uuid
 from collections import Counter, OrderedDict
 from collections.abc import Sequence, Set
-from dataclasses import dataclass, field, replace
+from contextlib import nullcontext
+from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, Generic, Literal, NamedTuple, TypedDict, TypeVar
-from unittest.mock import ANY
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -120,6 +121,10 @@ class Open(pydantic.BaseModel, extra="allow"):
     pass
 
 
+class Partial(pydantic.BaseModel, extra="ignore"):
+    pass
+
+
 def task_for(hint):
     def function(x: hint) -> hint: ...
 
@@ -198,7 +203,7 @@ def test_a_value_that_becomes_the_declared_type_keeps_its_bytes(hint, value, tex
         (Charge, Refund(5), "x is Refund"),
         (Charge | Tip, Tip(5), "x is Tip"),
         (Refund | Charge, Tip(5), "would arrive as Refund"),
-        (tuple[str | UUID, Charge | Refund], (ID, Refund(5)), "x[1] is Refund"),
+        (tuple[UUID, Charge | Refund], (ID, Refund(5)), "x[1] is Refund"),
         (Invoice | dict, Invoice(dueOn=DAY), "would arrive as dict"),
         (set[int] | list[int], [1, 1], "x is list"),
         (str | timedelta, timedelta(1), "x is timedelta"),
@@ -214,7 +219,7 @@ def test_a_value_that_becomes_the_declared_type_keeps_its_bytes(hint, value, tex
         (Invoice, Invoice(dueOn=DAY, note=ID), "x.note is UUID"),
         (Login, Login(password="secret"), "x.password would arrive with another value"),
         (Any, Invoice(dueOn=DAY), "annotate it"),
-        (Any, [ID, timedelta(1)], "x[1] is timedelta"),
+        (Any, [1, timedelta(1)], "x[1] is timedelta"),
     ],
 )
 def test_a_value_that_would_change_is_refused(hint, value, message):
@@ -245,19 +250,27 @@ def test_a_value_that_would_change_is_refused(hint, value, message):
         (Charge | Refund, Tip(5), "x is Tip, but would arrive as Charge"),
     ],
 )
-def test_a_value_that_arrives_in_its_json_form_or_as_its_base_class_warns_once(hint, value, message, caplog):
+def test_a_value_that_would_arrive_in_its_json_form_or_as_its_base_class_is_refused(hint, value, message):
     task = task_for(hint)
-    assert task.job(value) == task.job(value) == replace(task.app.job(task.name, {"x": value}), result_type=ANY)
-    assert caplog.text.count(message) == 1
+    with pytest.raises(TypeError) as raised:
+        task.job(value)
+    assert message in str(raised.value)
+    with pytest.raises(TypeError, match="would arrive"):
+        task._signature.encode_result(value)
 
 
-def test_a_name_for_type_checkers_affects_only_its_own_annotation(caplog):
+def test_a_stored_payload_is_read_in_its_json_form_without_an_annotation():
+    assert task_for(Any)._signature.decode(b'{"x":"1.10"}') == {"x": "1.10"}
+
+
+def test_a_name_for_type_checkers_affects_only_its_own_annotation():
     names = {"date": date, "dataclass": dataclass, "__name__": __name__}
     missing = "Missing" if sys.version_info >= (3, 14) else "'Missing'"
     exec(f"@dataclass\nclass Line:\n a: {missing}\n b: date\ndef pay(a: {missing}, line: Line) -> list[{missing}]: ...", names)
-    line = names["Line"](1, DAY)
-    assert deliver(carillon.App().task(names["pay"]), Decimal(1), line) == {"a": "1", "line": line}
-    assert "TYPE_CHECKING" in caplog.text
+    line, pay = names["Line"](1, DAY), carillon.App().task(names["pay"])
+    assert deliver(pay, 1, line) == {"a": 1, "line": line}
+    with pytest.raises(TypeError, match="TYPE_CHECKING"):
+        pay.job(Decimal(1), line)
 
 
 def test_a_type_alias_is_followed():
@@ -269,22 +282,21 @@ def test_a_type_alias_is_followed():
         task_for(events).job([Refund(5)])
 
 
-def test_a_result_is_refused_only_if_it_would_be_read_as_another_value(caplog):
+def test_a_result_is_refused_only_if_it_would_be_read_as_another_value():
     with pytest.raises(TypeError, match="the result is Refund"):
         task_for(Charge | Refund)._signature.encode_result(Refund(5))
     assert task_for(int)._signature.encode_result("a") == b'"a"'
-    assert task_for(str | date)._signature.encode_result(DAY) == b'"2026-01-01"'
-    assert "the result is date" in caplog.text
 
 
-def test_no_error_of_a_result_fails_the_finished_task():
+def test_every_error_of_a_result_is_a_type_error_so_that_the_task_does_not_fail():
     class Incomparable:
         def __eq__(self, other):
             raise RuntimeError
 
     stamped, box = Stamped(), Box(1)
     stamped.id = Incomparable()
-    assert task_for(Stamped)._signature.encode_result(stamped) == b"{}"
+    with pytest.raises(TypeError, match="init=False"):
+        task_for(Stamped)._signature.encode_result(stamped)
     del box.item
     with pytest.raises(TypeError, match="AttributeError"):
         task_for(Box)._signature.encode_result(box)
@@ -299,21 +311,24 @@ def test_no_error_of_a_result_fails_the_finished_task():
         (Basket, {"fee": {"cents": 1, "new": 1}}, "x.fee.new"),
         (Basket, {"Taxes": {"a": {"rate": 1}}, "fees": [{"cents": 1}]}, None),
         (Open, {"new": 1}, None),
+        (Partial, {"new": 1}, None),
     ],
 )
-def test_a_field_that_a_model_ignores_is_logged_once(hint, value, ignored, caplog):
-    for decode, payload in ((task_for(hint)._signature.decode, {"x": value}), (task_for(hint)._signature.decode_step, value)):
-        caplog.clear()
-        for _ in range(2):
-            decode(json.dumps(payload).encode())
-        assert [f"{ignored} is ignored" in message for message in caplog.messages] == ([True] if ignored else [])
+def test_a_field_that_a_model_would_drop_needs_a_newer_worker_except_in_a_step(hint, value, ignored):
+    signature = task_for(hint)._signature
+    with pytest.raises(_values.UnknownArgument, match=re.escape(f"{ignored} is not a field")) if ignored else nullcontext():
+        signature.decode(json.dumps({"x": value}).encode())
+    signature.decode_step(json.dumps(value).encode())
 
 
-def test_a_step_warns_of_a_payload_that_fits_several_classes(caplog):
-    task_for(Credit | Debit)._signature.decode_step(b'{"cents":5,"kind":"debit"}')
-    assert not caplog.text
-    task_for(Charge | Refund)._signature.decode_step(b'{"cents":5}')
-    assert "x is read as Charge" in caplog.text
+def test_a_step_refuses_a_payload_that_fits_several_classes():
+    assert task_for(Credit | Debit)._signature.decode_step(b'{"cents":5,"kind":"debit"}') == {"x": Debit(5)}
+    assert task_for(list[int] | list[float])._signature.decode_step(b"[1]") == {"x": [1]}
+    ambiguous = task_for(Charge | Refund)
+    with pytest.raises(TypeError, match="x would be read as Charge"):
+        ambiguous._signature.decode_step(b'{"cents":5}')
+    with pytest.raises(TypeError, match="x would be read as Charge"):
+        ambiguous.step(payload=Charge(5))
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import copy
+import os
 import time
 from datetime import datetime
 
@@ -11,9 +13,11 @@ from ._sequences import SequenceId, failed_sequences, send_in_order, to_retry
 from ._tracing import with_trace
 from ._wire import Message, batches, new_job_id, new_key, timestamp
 from .errors import CarillonError
+from .execution import running
 from .options import revision_needed
 
 _MAX_BATCH_BYTES = 4 << 20
+_REFUSALS = {"invalid_argument", "already_exists", "failed_precondition", "resource_exhausted", "unauthenticated", "permission_denied"}
 
 
 def create_request(spec: Message, idempotency_key: str | None, create_before: datetime | None) -> Message:
@@ -22,6 +26,27 @@ def create_request(spec: Message, idempotency_key: str | None, create_before: da
         spec = {**spec, "id": new_job_id()}
     deadline = {"createBefore": timestamp("create_before", create_before)} if create_before else {}
     return {"job": with_trace(spec), "idempotencyKey": idempotency_key or new_key(), **deadline}
+
+
+def with_identity(error: CarillonError, request: Message) -> CarillonError:
+    """Returns the error of a create, with what finds its job if the outcome is unknown."""
+    if error.not_applied or (error.code in _REFUSALS and not error.retryable):
+        return error
+    named = copy.copy(error)  # The items of a batch can share one error.
+    named.job_id, named.idempotency_key = request["job"].get("id"), request["idempotencyKey"]
+    return named
+
+
+def own_key_error(receipt: Message) -> CarillonError | None:
+    """Returns an error if a create did nothing because the caller's own job has the unique key. No job would run after that one."""
+    if receipt.get("outcome") != "CREATE_OUTCOME_EXISTS":
+        return None
+    execution = running.get(None)  # The variables are those of a program that `carillon work` runs.
+    own = (execution.tenant, execution.job_id) if execution else (os.getenv("CARILLON_TENANT"), os.getenv("CARILLON_JOB_ID"))
+    if own != (receipt["tenant"], receipt["id"]):
+        return None
+    problem = f"no job was created, because the running job {receipt['id']} has this unique key itself"
+    return CarillonError("failed_precondition", f"{problem}; to run it again later, raise carillon.Snooze", not_applied=True)
 
 
 def request_revision(request: Message) -> tuple[int, str]:

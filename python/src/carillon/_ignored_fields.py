@@ -1,4 +1,4 @@
-"""Warns of the fields of a payload that pydantic has dropped, such as one that only a newer version of a model has."""
+"""Finds the fields of a payload that pydantic has dropped, such as one that only a newer version of a model has."""
 
 from __future__ import annotations
 
@@ -8,16 +8,14 @@ from collections.abc import Iterator
 from typing import Any
 
 from ._hints import is_model
-from ._round_trip import warn_once
-
-_ADVICE = 'with extra="forbid" on the model, the job would wait for a newer worker'
+from ._values import UnknownArgument
 
 
-def warn(plain: Any, received: Any, path: str, owner: str) -> None:
-    """Takes a parsed JSON value, and the value that it was converted to."""
+def refuse(plain: Any, received: Any, path: str) -> None:
+    """Takes a parsed JSON value, and the value that it was converted to. Raises UnknownArgument if that lacks one of its fields."""
     if "pydantic" in sys.modules and (found := next(_find(plain, received, path), None)):
         place, kind = found
-        warn_once(owner, f"the fields of {kind}", f"{place:.200} is ignored, because {kind} has no such field; {_ADVICE}")
+        raise UnknownArgument(f'{place:.200} is not a field of {kind}; declare it, or set extra="ignore" on the model to drop it')
 
 
 def _find(plain: Any, received: Any, path: str) -> Iterator[tuple[str, str]]:
@@ -36,7 +34,7 @@ def _find(plain: Any, received: Any, path: str) -> Iterator[tuple[str, str]]:
         for key, item in plain.items():
             if key in known:
                 yield from _find(item, known[key], f"{path}.{key}")
-            else:
+            elif getattr(received, "model_config", {}).get("extra") != "ignore":  # It is there only if the model has asked for it.
                 yield f"{path}.{key}", type(received).__name__
 
 

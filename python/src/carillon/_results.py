@@ -17,7 +17,9 @@ def state_of(execution: Message) -> str:
 def result_of(execution: Message, hint: Any, owner: str) -> Any:
     """Returns the result of a successful execution as the type hint. The owner is for error messages."""
     if execution.get("redacted"):
-        raise CarillonError("permission_denied", f"{owner} has succeeded, but reading its result needs the grant to read payloads")
+        raise CarillonError(
+            "permission_denied", f"{owner} has succeeded, but reading its result needs permission to read payloads (--read-payloads)"
+        )
     data, name = base64.b64decode(execution.get("result", "")), f"the result of {owner}"
     if is_truncated(data):
         raise ResultTruncated(f"{name} was truncated, because it exceeded 256 KiB or a proxy's limit")

@@ -8,7 +8,7 @@ import enum
 import logging
 import typing
 from collections.abc import Iterable, Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
 
@@ -25,30 +25,17 @@ UNION_ADVICE = "members of its union have the same JSON form; declare one type, 
 _UNDECLARED_ADVICE = "annotate it with a type that its module has at run time, not only under TYPE_CHECKING"
 
 
-class _Severity(enum.IntEnum):
-    CONVERTED = 0
-    """It becomes the declared type, as a tuple does for list[int]."""
-    SIMPLIFIED = 1
-    """It arrives in its JSON form, or as its declared base class. Programs may rely on that."""
-    CHANGED = 2
-
-
 class _Difference(NamedTuple):
-    severity: _Severity
+    is_change: bool
+    """False if the value only becomes its declared type, as a tuple does for list[int]."""
     path: str
     sent: Any
     received: Any
     advice: str = "declare its exact type, or pass a value that JSON preserves"
 
-    def is_json_form(self) -> bool:
-        return type(self.received) in (*SCALARS, list, dict) and type(self.received) is not type(self.sent)
-
     def in_union(self) -> _Difference:
         """Returns the difference for a value that another member of its union would have preserved."""
-        keeps_items = _are_arrays(self.sent, self.received) and len(self.sent) == len(self.received)
-        if keeps_items or (self.is_json_form() and not _must_be_restored(self.sent)):
-            return self._replace(severity=max(self.severity, _Severity.SIMPLIFIED), advice="its union allows both; declare one type")
-        return self._replace(severity=_Severity.CHANGED, advice=UNION_ADVICE)
+        return self._replace(is_change=True, advice=UNION_ADVICE)
 
     def summary(self) -> str:
         """Names only types, because values may be secret."""
@@ -57,24 +44,25 @@ class _Difference(NamedTuple):
         return f"{change}: {self.advice}"
 
 
-def check(sent: Any, received: Any, hint: Any, path: str, owner: str, *, allow_json_form: bool = False, if_undeclared: str = "") -> None:
-    """Raises TypeError if a value would change, and warns if it would only be simplified. if_undeclared is the advice without a hint."""
+def check(sent: Any, received: Any, hint: Any, path: str, if_undeclared: str = "") -> None:
+    """Raises TypeError if a value would change. if_undeclared is the advice without a hint."""
     difference = _compare(sent, received, hint, path)
-    if not difference or difference.severity is _Severity.CONVERTED:
+    if not difference or not difference.is_change:
         return
     if hint is Any and if_undeclared:
         difference = difference._replace(advice=if_undeclared)
-    message = f"{difference.path} {difference.summary()}"
-    if difference.severity is _Severity.CHANGED and not (allow_json_form and difference.is_json_form()):
-        raise TypeError(message)
-    warn_once(owner, path, message)
+    raise TypeError(f"{difference.path} {difference.summary()}")
+
+
+def encode_as(value: object, hint: Any, name: str, if_undeclared: str) -> bytes:
+    """Returns a value as JSON. Raises TypeError unless a reader that converts it to the type hint gets the same value."""
+    data = encode(value, name)
+    check(value, convert(parse(data, name), hint, name), hint, name, if_undeclared)
+    return data
 
 
 def encode_result(value: object, hint: Any, owner: str, if_undeclared: str = "") -> bytes:
-    """Returns a result as JSON. Raises TypeError if it is not JSON, or would be read as another value.
-
-    The work is done by now, so this refuses less than an enqueue does: another reader may need only the JSON form.
-    """
+    """Returns a result as JSON. Raises TypeError if it is not JSON, or would be read as another value."""
     name = f"the result of {owner}"
     try:
         data = encode(value, name)
@@ -89,7 +77,7 @@ def encode_result(value: object, hint: Any, owner: str, if_undeclared: str = "")
     except Exception:  # A reader that uses the annotation gets this error.
         return data
     with contextlib.suppress(RecursionError):
-        check(value, received, hint, "the result", owner, allow_json_form=True, if_undeclared=if_undeclared)
+        check(value, received, hint, "the result", if_undeclared)
     return data
 
 
@@ -112,7 +100,7 @@ def readings(plain: Any, union: Any) -> Iterator[tuple[Any, Any]]:
 
 
 def _worst(differences: Iterable[_Difference | None]) -> _Difference | None:
-    return max(filter(None, differences), key=lambda difference: difference.severity, default=None)
+    return max(filter(None, differences), key=lambda difference: difference.is_change, default=None)
 
 
 def _compare(sent: Any, received: Any, hint: Any, path: str) -> _Difference | None:
@@ -140,24 +128,17 @@ def _are_arrays(*values: Any) -> bool:
     return all(isinstance(value, list | tuple | set | frozenset) for value in values)
 
 
-def _must_be_restored(value: Any) -> bool:
-    """No release has sent these in their JSON form, so no program relies on it."""
-    return isinstance(value, timedelta) or is_model(type(value))
-
-
 def _compare_types(sent: Any, received: Any, hint: Any, path: str) -> _Difference | None:
     if type(sent) is type(received):
         return None
     if hint is Any:
-        return _Difference(_Severity.CHANGED if _must_be_restored(sent) else _Severity.SIMPLIFIED, path, sent, received, _UNDECLARED_ADVICE)
-    if dataclasses.is_dataclass(received) and isinstance(sent, type(received)):
-        return _Difference(_Severity.SIMPLIFIED, path, sent, received)
+        return _Difference(True, path, sent, received, _UNDECLARED_ADVICE)
     other_class = all(
         isinstance(value, enum.Enum) or dataclasses.is_dataclass(value) or is_model(type(value)) or is_named_tuple(type(value))
         for value in (sent, received)
     )
     rounded = isinstance(sent, int) and isinstance(received, float) and sent != received
-    return _Difference(_Severity.CHANGED if other_class or rounded else _Severity.CONVERTED, path, sent, received)
+    return _Difference(other_class or rounded, path, sent, received)
 
 
 def _compare_contents(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_Difference | None]:
@@ -171,7 +152,7 @@ def _compare_contents(sent: Any, received: Any, hint: Any, path: str) -> Iterato
     elif _are_arrays(sent, received):
         yield from _compare_items(sent, received, hint, path)
     elif type(sent) is type(received) and not _equal(sent, received):
-        yield _Difference(_Severity.CHANGED, path, sent, received)
+        yield _Difference(True, path, sent, received)
 
 
 def _compare_models(sent: Any, received: Any, path: str) -> Iterator[_Difference]:
@@ -181,7 +162,7 @@ def _compare_models(sent: Any, received: Any, path: str) -> Iterator[_Difference
         difference = _compare(before, after, Any, f"{path}.{name}")
         is_default = name != "model_extra" and name not in sent.model_fields_set
         if difference and not ((is_default or type(difference.sent) is int) and _equal(before, after)):
-            yield difference._replace(severity=_Severity.CHANGED, advice=f"{type(sent).__name__} does not restore it from its own JSON")
+            yield difference._replace(is_change=True, advice=f"{type(sent).__name__} does not restore it from its own JSON")
 
 
 def _compare_fields(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_Difference | None]:
@@ -196,7 +177,8 @@ def _compare_fields(sent: Any, received: Any, hint: Any, path: str) -> Iterator[
     for field in dataclasses.fields(sent) if type(sent) is type(received) else ():
         values = getattr(sent, field.name, None), getattr(received, field.name, None)
         if not field.init and field.compare and not _equal(*values):
-            yield _Difference(_Severity.SIMPLIFIED, f"{path}.{field.name}", *values, "a field with init=False is not sent")
+            advice = "a field with init=False is not sent; remove that, or add compare=False if its value may be lost"
+            yield _Difference(True, f"{path}.{field.name}", *values, advice)
 
 
 def _fields(value: Any) -> dict[str, Any]:
@@ -207,7 +189,7 @@ def _fields(value: Any) -> dict[str, Any]:
 
 def _compare_dicts(sent: dict[Any, Any], received: dict[Any, Any], hint: Any, path: str) -> Iterator[_Difference | None]:
     if len(sent) != len(received):
-        yield _Difference(_Severity.CHANGED, path, sent, received, "its keys must also differ as JSON strings")
+        yield _Difference(True, path, sent, received, "its keys must also differ as JSON strings")
         return
     fields = field_hints(hint) if hasattr(origin_of(hint), "__required_keys__") else {}
     key_hint, item_hint, *_ = (*(() if fields else typing.get_args(hint)), Any, Any)
@@ -228,7 +210,7 @@ def _compare_items(sent: Any, received: Any, hint: Any, path: str) -> Iterator[_
         equals = {item: item for item in received} if isinstance(sent, set | frozenset) else {}
         received = [equals[item] if equals and item in equals else convert(_json_form(item), hints[0], path) for item in items]
     if len(items) != len(received):
-        yield _Difference(_Severity.CHANGED, path, sent, received)
+        yield _Difference(True, path, sent, received)
         return
     for index, item in enumerate(items):
         yield _compare(item, received[index], hints[index if by_position else 0], f"{path}[{index}]")

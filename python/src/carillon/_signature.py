@@ -45,35 +45,32 @@ class Signature:
     def check_step(self, value: Any) -> None:
         """Raises TypeError if a step would receive another value than its own payload."""
         try:
-            received = self._decode_step(encode(value, "the payload"))
+            payload = encode(value, "the payload")
+            received = self._decode_step(payload)
         except TypeError:  # The step fails with this error.
             return
         if sole := self._sole_parameter():
             self._check({sole: value}, received)
         elif received:
             self._check(value if isinstance(value, dict) else {key: getattr(value, key, received[key]) for key in received}, received)
+        self.decode_step(payload)  # Raises if the value fits several members of a union.
 
     def _check(self, sent: dict[str, Any], received: dict[str, Any]) -> None:
         try:
             for key, value in sent.items():
-                _round_trip.check(value, received.get(key), self._argument_hint(key), key, f"task {self._name}")
+                _round_trip.check(value, received.get(key), self._argument_hint(key), key)
         except (TypeError, RecursionError) as error:
             raise self._unfit(error) from None
 
     def _argument_hint(self, key: str) -> Any:
         return self.hint(key if key in self._signature.parameters else self._variadic)
 
-    def _convert(self, key: str, plain: Any) -> Any:
-        value = convert(plain, self._argument_hint(key), key)
-        _ignored_fields.warn(plain, value, key, f"task {self._name}")
-        return value
-
     def _sole_parameter(self) -> str | None:
         parameters = list(self._signature.parameters.values())
         return parameters[0].name if len(parameters) == 1 and parameters[0].kind is parameters[0].POSITIONAL_OR_KEYWORD else None
 
-    def decode(self, payload: bytes) -> dict[str, Any]:
-        """Returns the keyword arguments in a payload, or raises TypeError."""
+    def decode(self, payload: bytes, *, is_step: bool = False) -> dict[str, Any]:
+        """Returns the keyword arguments in a payload, or raises TypeError. A step's models may take only some of the fields."""
         try:
             arguments = parse(payload, "the payload")
             if arguments is None:
@@ -84,7 +81,11 @@ class Signature:
             if not self._variadic and (unknown := arguments.keys() - named.keys()):
                 raise UnknownArgument(f"got an unexpected keyword argument {min(unknown)!r}")
             self._signature.bind(**arguments)
-            return {key: self._convert(key, value) for key, value in arguments.items()}
+            values = {key: convert(plain, self._argument_hint(key), key) for key, plain in arguments.items()}
+            if not is_step:
+                for key, value in values.items():
+                    _ignored_fields.refuse(arguments[key], value, key)
+            return values
         except (TypeError, RecursionError) as error:
             raise self._unfit(error) from None
 
@@ -97,23 +98,23 @@ class Signature:
         for key, value in arguments.items():  # The sender, such as an earlier step, could not check it against this signature.
             if type(value) not in SCALARS and is_union(hint := resolve(self._argument_hint(key))):
                 plain = parse(payload, "the payload")
-                if len(list(_round_trip.readings(plain if self._sole_parameter() else plain[key], hint))) > 1:
-                    message = f"{key} is read as {type(value).__name__}, but {_round_trip.UNION_ADVICE}"
-                    _round_trip.warn_once(f"task {self._name}", key, message)
+                readings = _round_trip.readings(plain if self._sole_parameter() else plain[key], hint)
+                if any(other != value for _, other in readings):
+                    raise self._unfit(f"{key} would be read as {type(value).__name__}, but {_round_trip.UNION_ADVICE}")
         return arguments
 
     def _decode_step(self, payload: bytes) -> dict[str, Any]:
         if not self._signature.parameters:
             return {}
         if not (sole := self._sole_parameter()):
-            return self.decode(payload)
+            return self.decode(payload, is_step=True)
         first = self._signature.parameters[sole]
         if not payload and first.default is not first.empty:
             return {}
         value = None
         try:
             value = parse(payload, "the payload")
-            return {first.name: self._convert(first.name, value)}
+            return {first.name: convert(value, self.hint(first.name), first.name)}
         except (TypeError, RecursionError) as error:
             if isinstance(value, dict) and first.name in value:
                 advice = f"a step's sole parameter receives the whole payload, unless it is declared as (*, {first.name})"

@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
-from . import _background, _values, _waiting
+from . import _background, _round_trip, _waiting
 from ._connection import Connection
 from ._create_wait import CreateWait, create, create_wait_of
-from ._creates import create_many, create_request
+from ._creates import create_many, create_request, own_key_error, with_identity
 from ._journal_views import JournalEntry, Suspension
 from ._results import result_of, state_of
 from ._schedule_sets import ScheduleSync
@@ -71,10 +71,15 @@ class AsyncClient:
             await _background.run_async(connection.close())
 
     async def enqueue(self, job: _Job[R]) -> JobHandle[R]:
-        """Returns when the job is stored durably."""
+        """Returns when the job is stored durably. If the outcome is unknown, the CarillonError has the job's id and idempotency key."""
         request = create_request(job.spec, job.idempotency_key, job.create_before)
         wait = create_wait_of(job)
-        receipt = await self._carillon_run(lambda connection: create(connection, request, wait))
+        try:
+            receipt = await self._carillon_run(lambda connection: create(connection, request, wait))
+        except CarillonError as error:
+            raise with_identity(error, request) from error.__cause__
+        if refusal := own_key_error(receipt):
+            raise refusal
         return JobHandle(self, receipt, job.result_type)
 
     async def enqueue_and_wait(self, job: _Job[R], timeout: Duration | None = None) -> R:
@@ -97,8 +102,10 @@ class AsyncClient:
         requests = [create_request(job.spec, job.idempotency_key, job.create_before) for job in jobs]
         receipts = await self._carillon_run(lambda connection: create_many(connection, requests))
         results: list[JobHandle[Any] | CarillonError] = [
-            receipt if isinstance(receipt, CarillonError) else JobHandle(self, receipt, job.result_type)
-            for job, receipt in zip(jobs, receipts, strict=True)
+            with_identity(receipt, request)
+            if isinstance(receipt, CarillonError)
+            else own_key_error(receipt) or JobHandle(self, receipt, job.result_type)
+            for job, request, receipt in zip(jobs, requests, receipts, strict=True)
         ]
         handles = [result for result in results if isinstance(result, JobHandle)]
         if len(handles) < len(results):
@@ -133,17 +140,17 @@ class AsyncClient:
         """Deletes a job, cancels its pending runs and asks workers to stop its running ones."""
         await self.call("JobService/DeleteJob", {"id": id, "tenant": tenant, "idempotencyKey": new_key()}, idempotent=True)
 
-    def handle(self, id: str, *, tenant: str | None = None) -> JobHandle[Any]:
-        """Returns the handle of a job that was enqueued earlier."""
-        return JobHandle(self, {"id": id, "tenant": tenant}, Any)
+    def handle(self, id: str, *, tenant: str | None = None, incarnation: int | None = None) -> JobHandle[Any]:
+        """Returns the handle of a job that was enqueued earlier. Without its incarnation, it reaches whichever job has the id."""
+        return JobHandle(self, {"id": id, "tenant": tenant, "incarnation": incarnation}, Any)
 
     def workflow_run(self, execution_id: str) -> WorkflowRun:
         """Returns the workflow run with this execution id. The id of one of its steps, such as current().id, works too."""
         return WorkflowRun(self, execution_id)
 
-    async def signal_execution(self, execution_id: str, name: str, payload: object = ...) -> None:
+    async def signal_execution(self, execution_id: str, name: str, payload: object = ..., *, payload_type: Any = Any) -> None:
         """Is like JobHandle.signal for any execution, such as a run of a recurring job or a workflow's step."""
-        await self.call("JournalService/SignalExecution", {"id": execution_id, **_signal(name, payload)}, idempotent=True)
+        await self.call("JournalService/SignalExecution", {"id": execution_id, **_signal(name, payload, payload_type)}, idempotent=True)
 
     async def journal(self, execution_id: str) -> list[JournalEntry]:
         """Returns an execution's durable steps and signals, in the order in which they were added."""
@@ -215,14 +222,14 @@ class Client:
     def delete(self, id: str, *, tenant: str | None = None) -> None:
         _background.run(self.aio.delete(id, tenant=tenant))
 
-    def handle(self, id: str, *, tenant: str | None = None) -> JobHandle[Any]:
-        return self.aio.handle(id, tenant=tenant)
+    def handle(self, id: str, *, tenant: str | None = None, incarnation: int | None = None) -> JobHandle[Any]:
+        return self.aio.handle(id, tenant=tenant, incarnation=incarnation)
 
     def workflow_run(self, execution_id: str) -> WorkflowRun:
         return self.aio.workflow_run(execution_id)
 
-    def signal_execution(self, execution_id: str, name: str, payload: object = ...) -> None:
-        _background.run(self.aio.signal_execution(execution_id, name, payload))
+    def signal_execution(self, execution_id: str, name: str, payload: object = ..., *, payload_type: Any = Any) -> None:
+        _background.run(self.aio.signal_execution(execution_id, name, payload, payload_type=payload_type))
 
     def journal(self, execution_id: str) -> list[JournalEntry]:
         return _background.run(self.aio.journal(execution_id))
@@ -235,23 +242,26 @@ class Client:
 
 
 class JobHandle(Generic[R_co]):
-    """An enqueued job."""
+    """An enqueued job. Once that has been deleted and its id reused, the methods raise CarillonError with the code not_found."""
 
     def __init__(self, client: AsyncClient, receipt: Message, result_type: Any) -> None:
         self.id: str = receipt["id"]
         self.tenant: str = receipt.get("tenant") or "default"
+        self.incarnation: int | None = int(receipt.get("incarnation") or 0) or None
+        """Distinguishes the job from others that had or will have its id."""
         self.existed = receipt.get("outcome") in ("CREATE_OUTCOME_EXISTS", "CREATE_OUTCOME_REPLACED")
         """Whether the unique or debounce key matched an earlier job."""
         self._client = client
         self._result_type = result_type
         self._carillon_ended: Message | None = receipt.get("execution") if receipt.get("finished") else None
-        self._carillon_wait_error: Message = receipt.get("waitError", {})
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.id}>"
 
     def result(self, timeout: Duration | None = None) -> R_co:
         """Waits through retries and failovers until the job has ended, and returns its result.
+
+        If a newer job with the same debounce key replaces the job, the result is that one's.
 
         Raises JobFailed if it did not succeed, ResultTruncated, ResultUnavailable, or TimeoutError. A timeout does not cancel the job.
         """
@@ -288,14 +298,15 @@ class JobHandle(Generic[R_co]):
             raise CarillonError("failed_precondition", f"job {self.id} has no run yet, because it is paused")
         return self._client.workflow_run(execution["id"])
 
-    def signal(self, name: str, payload: object = ...) -> None:
-        """Sends a signal to a one-shot job, even before it waits. Repeating it succeeds, but another payload raises CarillonError."""
-        _background.run(self.signal_async(name, payload))
+    def signal(self, name: str, payload: object = ..., *, payload_type: Any = Any) -> None:
+        """Sends a signal to a one-shot job, even before it waits. Repeating it succeeds, but another payload raises CarillonError.
 
-    async def signal_async(self, name: str, payload: object = ...) -> None:
-        await self._client.call(
-            "JournalService/SignalJob", {"id": self.id, "tenant": self.tenant, **_signal(name, payload)}, idempotent=True
-        )
+        A payload that is not plain JSON needs the payload_type that the task passes to Execution.wait.
+        """
+        _background.run(self.signal_async(name, payload, payload_type=payload_type))
+
+    async def signal_async(self, name: str, payload: object = ..., *, payload_type: Any = Any) -> None:
+        await self._change("JournalService/SignalJob", _signal(name, payload, payload_type))
 
     def suspension(self) -> Suspension | None:
         """Returns what the job waits for, if a durable step has suspended it."""
@@ -335,7 +346,7 @@ class JobHandle(Generic[R_co]):
 
     async def cancel_async(self, *, skip_cleanup: bool = False) -> None:
         if not (execution := await self._execution()):  # A paused job has none.
-            return await self._client.delete(self.id, tenant=self.tenant)
+            return await self._change("JobService/DeleteJob", {"idempotencyKey": new_key()})
         method, forced = "ExecutionService/CancelExecution", {"id": execution["id"], "skipCleanup": True}
         try:
             if skip_cleanup:
@@ -346,13 +357,18 @@ class JobHandle(Generic[R_co]):
             if error.code != "failed_precondition":
                 raise
 
+    def _identity(self) -> Message:
+        return {"id": self.id, "tenant": self.tenant, **({"incarnation": str(self.incarnation)} if self.incarnation else {})}
+
+    async def _change(self, method: str, fields: Message) -> None:
+        request, revision = {**self._identity(), **fields}, (6, "incarnation") if self.incarnation else (1, "")
+        await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
+
     async def _execution(self) -> Message:
-        response = await self._client.call("ActivityService/WaitJob", {"id": self.id, "tenant": self.tenant, "wait": "0s"}, idempotent=True)
+        response = await self._client.call("ActivityService/WaitJob", {**self._identity(), "wait": "0s"}, idempotent=True)
         return dict(response.get("execution", {}))
 
     async def _wait(self, timeout: Duration | None) -> Message | None:
-        if self._carillon_wait_error.get("code") == "not_found":  # Waiting by id could return the result of another job.
-            raise CarillonError("not_found", self._carillon_wait_error["message"])
         ended, self._carillon_ended = self._carillon_ended, None  # It is used once, because a dead letter can be requeued.
         if ended:
             return ended
@@ -361,12 +377,12 @@ class JobHandle(Generic[R_co]):
 
     async def _poll(self, connection: Connection, deadline: float) -> Message | None:
         """Returns the execution once it has ended, or None at the deadline."""
-        incarnation = None
+        job = self._identity()
         while True:
             began = time.monotonic()
             left = max(0, deadline - began)
             wait = min(left, _RESULT_POLL)
-            request = {"id": self.id, "tenant": self.tenant, "wait": duration("wait", wait)}
+            request = {**job, "wait": duration("wait", wait), "followReplacements": True}
             try:
                 response = await connection.call("ActivityService/WaitJob", request, timeout=min(wait + connection.timeout, left + 2))
             except CarillonError as error:
@@ -374,11 +390,10 @@ class JobHandle(Generic[R_co]):
                     return None
                 raise
             execution: Message = response.get("execution", {})
-            incarnation = incarnation or execution.get("incarnation")
-            if execution and execution.get("incarnation") != incarnation:  # The job was deleted between polls, and its id reused.
-                return {"state": "EXECUTION_STATE_CANCELLED"}
             if response.get("finished"):
                 return execution
+            if execution:  # The next poll is for this job, which may be a replacement, even if its id is reused meanwhile.
+                job.update(id=execution["jobId"], incarnation=execution["incarnation"])
             if time.monotonic() >= deadline:
                 return None
             if time.monotonic() - began < wait / 2:  # A node that shuts down responds early.
@@ -393,6 +408,8 @@ class JobHandle(Generic[R_co]):
         return result
 
 
-def _signal(name: str, payload: object) -> Message:
+def _signal(name: str, payload: object, hint: Any) -> Message:
     """Sends None as null, because a wait reads an absent payload as True."""
-    return {"name": name, "payload": "" if payload is ... else to_base64(_values.encode(payload, f"the payload of signal {name}"))}
+    advice = "pass its type as payload_type to both signal and wait, or send plain JSON"
+    data = b"" if payload is ... else _round_trip.encode_as(payload, hint, f"the payload of signal {name}", advice)
+    return {"name": name, "payload": to_base64(data)}

@@ -9,7 +9,9 @@ class CarillonError(Exception):
     """A call, or one item of a batch, has failed."""
 
     job_id: str | None = None
-    """Is set by enqueue_and_wait if the job was created and only the wait has failed."""
+    """The id of a job that was created, or may have been, although the call has failed. None if the server was to derive the id."""
+    idempotency_key: str | None = None
+    """Is set if the outcome of an enqueue is unknown. Repeating it with this key, and with job_id as its id, creates no second job."""
 
     def __init__(self, code: str, message: str = "", *, not_applied: bool = False, retry_after: float | None = None) -> None:
         super().__init__(code, message)
@@ -22,7 +24,11 @@ class CarillonError(Exception):
         """The seconds that the server asked to wait before a retry."""
 
     def __str__(self) -> str:
-        return f"{self.code}: {self.message.removeprefix(self.code + ': ')}"
+        text = f"{self.code}: {self.message.removeprefix(self.code + ': ')}"
+        if self.idempotency_key is None:
+            return text
+        identity = (f"id={self.job_id!r}, " if self.job_id else "") + f"idempotency_key={self.idempotency_key!r}"
+        return f"{text}; the job may have been created, so enqueue it again only with {identity}"
 
     @property
     def retryable(self) -> bool:
@@ -100,7 +106,7 @@ class ResultTruncated(Exception):
 
 
 class ResultUnavailable(Exception):
-    """A job has succeeded, but its worker could not encode what it returned."""
+    """A job has succeeded, but its worker could not encode what it returned, or it would be read back as another value."""
 
 
 class WorkerStuck(Exception):

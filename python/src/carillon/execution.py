@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from datetime import datetime
 from typing import Any, Literal, ParamSpec, TypeVar, cast, overload
 
-from . import _background, _values
+from . import _background, _round_trip, _values
 from ._databases.bridge import run_inline
 from ._durable.calls import AsyncCall, Call, Child, Signal, Startable, enclosing_run
 from ._durable.journal import Journal
@@ -110,7 +110,7 @@ class Execution:
 
     def save_checkpoint(self, value: object) -> None:
         """Saves up to 16 KiB of JSON for the next attempt. It is sent in the background, so after a crash an earlier one may remain."""
-        data = _values.encode(value, "the checkpoint")
+        data = _round_trip.encode_as(value, Any, "the checkpoint", "save plain JSON")
         if len(data) > _MAX_CHECKPOINT_BYTES:
             raise ValueError(f"the checkpoint has {len(data)} bytes, and the limit is 16 KiB")
         self._carillon_checkpoint = to_base64(data)

@@ -111,7 +111,8 @@ class TaskBackend(BaseTaskBackend):
             if job.get("schedule", {}).keys() & {"cron", "every"}:
                 raise TaskResultDoesNotExist(f"{id} is a recurring job, each of whose runs has its own result id")
             result = _results.from_job(self.alias, job)
-            response = self.app.client.call("ActivityService/WaitJob", {**request, "wait": "0s"}, idempotent=True)
+            poll = {**request, "incarnation": job["incarnation"], "wait": "0s", "followReplacements": True}
+            response = self.app.client.call("ActivityService/WaitJob", poll, idempotent=True)
         except CarillonError as error:
             if error.code == "not_found":
                 return None

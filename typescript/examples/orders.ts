@@ -24,7 +24,7 @@ try {
 const handler = reserve.handle(({ item }, execution) =>
   postgresql.once(pool, execution, async (tx) => {
     await tx.query("UPDATE stock SET count = count - 1 WHERE item = $1", [item]);
-  }, { strict: true }),
+  }),
 );
 const carillon = connectFromEnv();
 await work(carillon, { queues: ["orders"] }, route(handler));

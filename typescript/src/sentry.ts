@@ -11,6 +11,7 @@ const capturedProperty = "__sentry_captured__";
 
 interface Scope {
   clone(): Scope;
+  clearBreadcrumbs(): void;
   getClient(): { flush(timeoutMs: number): PromiseLike<boolean> } | undefined;
   getScopeData(): { fingerprint: string[] };
   setFingerprint(fingerprint: string[]): void;
@@ -57,14 +58,20 @@ export function hasSentry(): boolean {
   return findCarrier() !== undefined;
 }
 
-/** Calls a handler in scopes of its own, so that its tags and breadcrumbs do not appear in the events of other jobs. */
+/**
+ * Calls a handler in scopes of its own, so that its tags and breadcrumbs do not appear in the events of other jobs. They keep the
+ * application's tags, but not its breadcrumbs, which are about other jobs and requests.
+ */
 export function withSentryScopes<T>(attempt: { sentryScopes?: SentryScopes }, handler: () => T): T {
   const strategy = findCarrier()?.acs;
   if (!strategy) {
     return handler();
   }
   return strategy.withIsolationScope((isolation) => {
-    attempt.sentryScopes = { current: strategy.getCurrentScope(), isolation };
+    const current = strategy.getCurrentScope();
+    current.clearBreadcrumbs();
+    isolation.clearBreadcrumbs();
+    attempt.sentryScopes = { current, isolation };
     return handler();
   });
 }
@@ -73,7 +80,11 @@ export function withSentryScopes<T>(attempt: { sentryScopes?: SentryScopes }, ha
 export const sendToSentry: SentrySink = async (failures) => {
   const carrier = findCarrier();
   if (carrier) {
-    failures.forEach((failure) => continueTrace(failure.trace, () => capture(carrier, failure)));
+    for (const failure of failures) {
+      const own: { sentryScopes?: SentryScopes } = {}; // for a handler that has run elsewhere, or not at all
+      const send = () => capture(carrier, { ...failure, scopes: failure.scopes ?? own.sentryScopes });
+      continueTrace(failure.trace, () => withSentryScopes(own, send));
+    }
     await flushSentry();
   }
 };

@@ -60,13 +60,6 @@ export function mysqlStatements(connection: MySqlConnection): RunStatement {
   return async (sql, values) => rowsOrCount("mysql", sql, await (values.length > 0 ? connection.execute(sql, values) : connection.query(sql)));
 }
 
-/** Reports whether a client is in a transaction. Outside one, each statement starts its own, so the two times are equal. */
-export async function isInPgTransaction(client: PgClient): Promise<boolean> {
-  return client.getTransactionStatus
-    ? client.getTransactionStatus() !== "I"
-    : (await client.query("SELECT 1 WHERE transaction_timestamp() = statement_timestamp()")).rows.length === 0;
-}
-
 /** Reports whether a connection is in a transaction, or starts one with its next statement. */
 export async function isInMySqlTransaction(connection: MySqlConnection): Promise<boolean> {
   const [inTransaction, autocommit] = [1, 2];
@@ -77,7 +70,7 @@ export async function isInMySqlTransaction(connection: MySqlConnection): Promise
 export function mysqlInsert(connection: MySqlConnection): Insert {
   return async (row) => {
     const inner = (connection as { connection?: { query?: unknown } }).connection; // It also receives the SQL of rollback().
-    const isRolledBack = typeof inner?.query === "function" ? watchForRollback(inner, "query") : () => false;
+    const isRolledBack = typeof inner?.query === "function" ? watchForRollback(inner) : () => false;
     if (!(await isInMySqlTransaction(connection)) || isRolledBack()) {
       return false;
     }

@@ -1,9 +1,10 @@
 /** The adapter for Drizzle. */
 import { NonRetryable } from "./attempt-errors.js";
 import { checkDialect, isSelect, joined, rowsOrCount, type Dialect, type RunStatement, type SqlAdapter } from "./sql-adapter.js";
-import { isInMySqlTransaction, isInPgTransaction, mysqlInsert, withMySqlConnection, withPgClient } from "./sql-drivers.js";
+import { isInMySqlTransaction, mysqlInsert, withMySqlConnection, withPgClient } from "./sql-drivers.js";
 import type { MySqlConnection, MySqlPool, PgClient, PgPool, PooledClient, PooledConnection } from "./sql-drivers.js";
 import { postgresqlInsert, withInsert } from "./sql-insert.js";
+import { checkPostgresJs } from "./sql-postgres-js.js";
 
 interface Session {
   /** The driver's pool or connection. */
@@ -30,7 +31,12 @@ export function isDrizzle(db: object): db is Drizzle {
 export function drizzleAdapter(db: Drizzle, dialect: Dialect): SqlAdapter {
   checkDialect("Drizzle", entityKind(db.dialect).toLowerCase().replace(/(a?sync)?dialect$/, "").replace(/^pg$/, "postgresql"), dialect);
   const runStatement = statements(db, dialect);
+  trackTransactions(db.session);
   if ("rollback" in db) {
+    if (drizzleState(db)?.isOpen === false) {
+      throw new Error("the transaction has already ended; await the call before that");
+    }
+    checkPostgresJs(db.session.client);
     const adapter = joined(db, runStatement, () => isOpen(db.session));
     if (entityKind(db.session) === "MySql2Session") {
       return withInsert(adapter, mysqlInsert(db.session.client as MySqlConnection));
@@ -41,6 +47,40 @@ export function drizzleAdapter(db: Drizzle, dialect: Dialect): SqlAdapter {
     inTransaction: () => false,
     runStatement,
     runTransaction: (body) => transaction(db.session, (tx) => body(tx, { runStatement: statements(tx, dialect) })),
+  };
+}
+
+/** By transaction, and by its session, which nested transactions share. */
+const states = new WeakMap<object, { isOpen: boolean }>();
+const tracked = new WeakSet<object>();
+
+/** Is undefined for a transaction that began before this module first saw its kind of database. */
+export function drizzleState(tx: Drizzle): { isOpen: boolean } | undefined {
+  return states.get(tx) ?? states.get(tx.session);
+}
+
+/**
+ * Wraps the method with which a class of sessions runs transactions. Drizzle does not record the end of a transaction, so a late
+ * statement would join the next one on the same connection.
+ */
+function trackTransactions(session: Session): void {
+  const prototype = session.constructor.prototype as { transaction: Session["transaction"] };
+  if (tracked.has(prototype)) {
+    return;
+  }
+  tracked.add(prototype);
+  const original = prototype.transaction;
+  prototype.transaction = function (this: Session, body, config) {
+    async function trackedBody(tx: Drizzle): Promise<unknown> {
+      const state = { isOpen: true };
+      states.set(tx, state).set(tx.session, state);
+      try {
+        return await body(tx);
+      } finally {
+        state.isOpen = false;
+      }
+    }
+    return original.call(this, trackedBody, config);
   };
 }
 
@@ -59,7 +99,7 @@ function statements(db: Drizzle, dialect: Dialect): RunStatement {
 function isOpen(session: Session): Promise<boolean> | boolean {
   switch (entityKind(session)) {
     case "NodePgSession":
-      return isInPgTransaction(session.client as PgClient);
+      return (session.client as PgClient).getTransactionStatus?.() !== "I";
     case "MySql2Session":
       return isInMySqlTransaction(session.client as MySqlConnection);
     default:

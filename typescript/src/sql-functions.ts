@@ -11,6 +11,7 @@ import { isKysely, kyselyAdapter } from "./sql-kysely.js";
 import { asBytes, asJson, deleteAll, OnceCall, type Format, type OnceOptions } from "./sql-once.js";
 import { checkTransaction, outboxRow, type Job, type OutboxOptions } from "./sql-outbox.js";
 import { isPostgresJs, postgresJsAdapter } from "./sql-postgres-js.js";
+import { requireEndWithStep } from "./sql-steps.js";
 
 /** A database or transaction of Drizzle, Kysely or Knex, or an adapter. */
 export type Orm = SqlAdapter | ({ transaction: unknown } & ({ $with: unknown } | { withoutPlugins: unknown } | { transactionProvider: unknown }));
@@ -68,32 +69,37 @@ async function unlessNested(db: object, execution: Execution, key: string | unde
 
 /** Returns a database's functions. `driverAdapter` adapts the objects of its plain driver. */
 export function functionsFor(dialect: Dialect, driverAdapter: (db: object) => SqlAdapter | undefined) {
-  function adapt(db: object): { adapter: SqlAdapter; isOrm: boolean } {
+  function adapt(db: object): SqlAdapter {
     const given = Object(db) as object;
-    const orm = ormAdapter(given, dialect);
-    const adapter = orm ?? driverAdapter(given);
+    const adapter = ormAdapter(given, dialect) ?? driverAdapter(given);
     if (adapter === undefined) {
       throw new TypeError(`want a connection or pool for ${dialect}, a database or transaction of Drizzle, Kysely or Knex, or an SqlAdapter`);
     }
-    return { adapter, isOrm: orm !== undefined };
+    return adapter;
   }
 
   const onceAs = (format: Format) => async (db: object, execution: Execution, run: (tx: unknown) => unknown, options?: OnceOptions) => {
-    const { adapter, isOrm } = adapt(db);
-    const call = new OnceCall(dialect, format, execution, { ...options, strict: options?.strict ?? isOrm });
-    return unlessNested(db, execution, options?.key, () => call.run(adapter, run));
+    const adapter = adapt(db);
+    const call = new OnceCall(dialect, format, execution, options);
+    const apply = (tx: unknown) => {
+      requireEndWithStep(db, adapter);
+      return run(tx);
+    };
+    return unlessNested(db, execution, options?.key, () => call.run(adapter, apply));
   };
 
   return {
     async enqueue(tx: object, job: Job, options?: OutboxOptions): Promise<void> {
       const row = outboxRow(job, options);
-      checkTransaction(!(await insertRow(adapt(tx).adapter, dialect, row)));
+      const adapter = adapt(tx);
+      requireEndWithStep(tx, adapter);
+      checkTransaction(!(await insertRow(adapter, dialect, row)));
     },
     once: onceAs(asJson),
     onceBytes: onceAs(asBytes),
     async pruneOnce(db: object, ageMs: number): Promise<number> {
       const sql = pruneStatement(dialect, ageMs);
-      return deleteAll(() => adapt(db).adapter.runStatement(sql, []));
+      return deleteAll(() => adapt(db).runStatement(sql, []));
     },
   };
 }

@@ -53,19 +53,19 @@ export function pipelinedPostgresqlInsert(run: RunStatement): Insert {
 const rollbacks = new WeakMap<object, { count: number }>();
 
 /**
- * Returns a function that reports whether ROLLBACK has been passed to a connection's method since this call. It is for MySQL and SQLite,
- * whose statements cannot tell whether they are in a transaction. The method is wrapped once, and takes SQL or an object with `sql`.
+ * Returns a function that reports whether ROLLBACK has been passed to a connection of mysql2 since this call, because MySQL's statements
+ * cannot tell whether they are in a transaction. The method `query` is wrapped once, and takes SQL or an object with `sql`.
  */
-export function watchForRollback(connection: object, method: string): () => boolean {
-  const counter = rollbacks.get(connection) ?? countRollbacks(connection, method);
+export function watchForRollback(connection: object): () => boolean {
+  const counter = rollbacks.get(connection) ?? countRollbacks(connection);
   const before = counter.count;
   return () => counter.count !== before;
 }
 
-function countRollbacks(connection: object, method: string): { count: number } {
+function countRollbacks(connection: object): { count: number } {
   const counter = { count: 0 };
-  const original = Reflect.get(connection, method) as (...args: unknown[]) => unknown;
-  Reflect.set(connection, method, function (this: unknown, ...args: unknown[]) {
+  const original = Reflect.get(connection, "query") as (...args: unknown[]) => unknown;
+  Reflect.set(connection, "query", function (this: unknown, ...args: unknown[]) {
     const sql = (args[0] as { sql?: unknown } | null | undefined)?.sql ?? args[0];
     if (typeof sql === "string" && /^\s*rollback\b(?!.*\bto\b)/i.test(sql)) {
       counter.count++;

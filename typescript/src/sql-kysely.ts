@@ -1,28 +1,17 @@
 /** The adapter for Kysely. */
 import { isSelect, joined, type Dialect, type RunStatement, type SqlAdapter } from "./sql-adapter.js";
-import { inDialect } from "./sql-dialects.js";
 import { withoutAutocommit } from "./sql-drivers.js";
-import { insertJob, postgresqlInsert, watchForRollback, withInsert } from "./sql-insert.js";
-import { warnOfUsage } from "./usage.js";
-
-interface Connection {
-  executeQuery(query: object): Promise<{ rows: unknown[]; numAffectedRows?: bigint }>;
-}
-
-interface Executor {
-  /** Lends the transaction's connection exclusively, except that COMMIT and ROLLBACK do not wait for it in older versions. */
-  provideConnection<Result>(body: (connection: Connection) => Promise<Result>): Promise<Result>;
-}
 
 interface Scope {
   execute(body: (db: Kysely) => Promise<unknown>): Promise<unknown>;
 }
 
 /** The parts of a database or transaction that are used. */
-interface Kysely extends Connection {
+interface Kysely {
   isTransaction: boolean;
   withoutPlugins(): Kysely;
-  getExecutor(): Executor;
+  executeQuery(query: object): Promise<{ rows: unknown[]; numAffectedRows?: bigint }>;
+  getExecutor(): object;
   connection(): Scope;
   transaction(): Scope;
 }
@@ -33,7 +22,8 @@ export function isKysely(db: object): db is Kysely {
 
 export function kyselyAdapter(db: Kysely, dialect: Dialect): SqlAdapter {
   if (db.isTransaction) {
-    return transactionAdapter(db, dialect);
+    checkVersion(db);
+    return joined(db, statements(db), () => true);
   }
   return {
     inTransaction: () => false,
@@ -53,53 +43,17 @@ export function kyselyAdapter(db: Kysely, dialect: Dialect): SqlAdapter {
 }
 
 /**
- * Up to 0.28.10, Kysely runs statements on a transaction that has ended. Later versions refuse them, but at first only after the response
- * to ROLLBACK. The executor's shape shows the version even in a minified bundle, and an unknown shape only costs the checks.
+ * Refuses the versions that run a statement after ROLLBACK has been sent. The executor of the others has a static member under a symbol,
+ * which shows even in a minified bundle.
  */
-function transactionAdapter(tx: Kysely, dialect: Dialect): SqlAdapter {
-  const executor = tx.getExecutor();
-  const run = statements(tx);
-  if (Object.getOwnPropertySymbols(executor.constructor).length > 0) {
-    return joined(tx, run, () => true);
+function checkVersion(tx: Kysely): void {
+  if (Object.getOwnPropertySymbols(tx.getExecutor().constructor).length === 0) {
+    throw new TypeError("this version of Kysely lets a late call escape from its transaction; upgrade to 0.28.21, 0.29.10 or newer");
   }
-  if (Object.getPrototypeOf(executor.constructor) !== Function.prototype) {
-    const risk = "so a late call can join the next transaction of its connection";
-    warnOfUsage(console, `this version of Kysely does not notice that a transaction has ended, ${risk}; upgrade to 0.28.11 or newer`);
-  }
-  if (dialect === "postgresql") {
-    return withInsert(joined(tx, run, () => true), postgresqlInsert(run)); // The savepoint of once fails outside a transaction.
-  }
-
-  async function ifOpen(body: (run: RunStatement) => unknown): Promise<boolean> {
-    await run("SELECT 1", []); // provideConnection bypasses Kysely's own check.
-    return executor.provideConnection(async (connection) => {
-      const isRolledBack = watchForRollback(connection, "executeQuery");
-      const direct = statementsOn(connection);
-      if (!(await isOpen(direct, dialect)) || isRolledBack()) {
-        return false;
-      }
-      await body(direct);
-      return true;
-    });
-  }
-  const adapter = joined(tx, run, () => ifOpen(() => {}));
-  return withInsert(adapter, (row) => ifOpen((direct) => direct(...inDialect(dialect, insertJob, row))));
-}
-
-/** Outside a transaction, MySQL forgets a savepoint immediately. Inside one, SQLite refuses to begin another. */
-async function isOpen(run: RunStatement, dialect: Dialect): Promise<boolean> {
-  if (dialect === "sqlite") {
-    return run("BEGIN", []).then(() => run("COMMIT", []).then(() => false), () => true);
-  }
-  await run("SAVEPOINT carillon_probe", []);
-  return run("RELEASE SAVEPOINT carillon_probe", []).then(() => true, () => false);
 }
 
 function statements(db: Kysely): RunStatement {
-  return statementsOn(db.withoutPlugins());
-}
-
-function statementsOn(connection: Connection): RunStatement {
+  const connection = db.withoutPlugins();
   return async (sql, parameters) => {
     const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
     const { rows, numAffectedRows } = await connection.executeQuery({ sql, parameters, query, queryId: { queryId: "carillon" } });

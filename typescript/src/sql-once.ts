@@ -3,27 +3,22 @@
  * until that transaction ends. It then runs the function, and stores the result in the record.
  */
 import { NonRetryable } from "./attempt-errors.js";
-import { deliveryOf, loggerOf, type Execution } from "./execution.js";
-import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
+import { deliveryOf, type Execution } from "./execution.js";
+import { decodeExactJson, encodePlainJson } from "./json.js";
 import { causes, errorText } from "./outcome.js";
 import { maxResultBytes } from "./result.js";
 import type { Dialect, SqlAdapter, Values } from "./sql-adapter.js";
 import { fragments, inDialect } from "./sql-dialects.js";
 import { isKey } from "./sql-outbox.js";
-import { warnOfUsage } from "./usage.js";
 
 /** Options of `once`. */
 export interface OnceOptions {
   /**
    * A business key such as `refund/42`, for which the function commits at most once whichever execution runs. It has 1 to 508 bytes,
    * and is shared by all tenants and queues. Default: once for each execution, or inside `Execution.run` for each durable step.
+   * A second call without a key then throws `NonRetryable`, unless the first has failed.
    */
   key?: string;
-  /**
-   * An attempt's second call without a key finds the record of the first, so its function never runs. With `strict` that is a
-   * non-retryable error, and otherwise a warning. Default: true for an ORM or an adapter, and false for a plain driver.
-   */
-  strict?: boolean;
 }
 
 const maxIdBytes = 512;
@@ -38,8 +33,8 @@ const duplicateEntry = 1062;
 
 /** How a result is stored. Every delivery decodes it, so that the first returns the same as later ones. */
 export interface Format {
-  encode(result: unknown, execution: Execution): Uint8Array;
-  decode(bytes: Uint8Array, execution: Execution): unknown;
+  encode(result: unknown): Uint8Array;
+  decode(bytes: Uint8Array): unknown;
 }
 
 export const asBytes: Format = {
@@ -53,31 +48,22 @@ export const asBytes: Format = {
 };
 
 export const asJson: Format = {
-  encode(result, execution) {
+  encode(result) {
     try {
-      const bytes = encodeJson(result);
-      warnOfChange(execution, findChange(result, decodeJson(bytes), "result"));
-      return bytes;
+      return encodePlainJson(result, "result", "convert it first");
     } catch (cause) {
-      throw new NonRetryable(`cannot encode the result: ${errorText(cause)}; once has rolled back, so return plain JSON or nothing from its function`, { cause });
+      const advice = "once has rolled back, so return plain JSON or nothing from its function";
+      throw new NonRetryable(`cannot encode the result: ${errorText(cause)}; ${advice}`, { cause });
     }
   },
-  decode(bytes, execution) {
+  decode(bytes) {
     try {
-      const result = decodeJson(bytes);
-      warnOfChange(execution, findRounding(bytes));
-      return result;
+      return decodeExactJson(bytes);
     } catch (cause) {
-      throw new NonRetryable("once: the stored result is not JSON; read it with onceBytes", { cause });
+      throw new NonRetryable(`once: the stored result is not JSON that JavaScript can read; use onceBytes: ${errorText(cause)}`, { cause });
     }
   },
 };
-
-function warnOfChange(execution: Execution, change: string | undefined): void {
-  if (change !== undefined) {
-    warnOfUsage(loggerOf(execution), `once: ${change}; return plain JSON or nothing`);
-  }
-}
 
 /** The calls without a key of an attempt or durable step: those that have inserted a record and not failed, and the fingerprints of the records read. */
 const histories = new WeakMap<object, { writers: Set<OnceCall>; replayed: Set<string> }>();
@@ -104,8 +90,8 @@ export class OnceCall {
   constructor(
     private readonly dialect: Dialect,
     private readonly format: Format,
-    private readonly execution: Execution,
-    private readonly options: OnceOptions,
+    execution: Execution,
+    options: OnceOptions = {},
   ) {
     const step = options.key === undefined ? deliveryOf(execution)?.journal?.calls.currentStep() : undefined;
     const { key = step?.key } = options;
@@ -165,7 +151,7 @@ export class OnceCall {
 
   *#steps(query: Query, effect: () => unknown): Steps<unknown> {
     const bytes = (yield* this.#insert(query)) ? yield* this.#apply(query, effect) : yield* this.#replay(query);
-    return this.format.decode(bytes, this.execution);
+    return this.format.decode(bytes);
   }
 
   /** Returns false if the record exists. */
@@ -189,7 +175,7 @@ export class OnceCall {
   *#apply(query: Query, effect: () => unknown): Steps<Uint8Array> {
     this.#history.writers.add(this);
     try {
-      const result = this.format.encode(yield effect(), this.execution);
+      const result = this.format.encode(yield effect());
       if ((yield query(`UPDATE carillon_once SET result = ? WHERE ${isRunning}`, [storable(result), ...this.#record])) !== 1) {
         throw new Error("once: the transaction ended while the function was running");
       }
@@ -229,15 +215,11 @@ export class OnceCall {
   /** Compares records rather than pools, because a handler may use two databases, or one through two pools. */
   #checkRepetition({ own, fingerprint }: StoredRecord): void {
     const { writers, replayed } = this.#history;
-    if (!(Number(own) === 1 && writers.size > 0) && !replayed.has(String(fingerprint))) {
-      replayed.add((this.#replayed = String(fingerprint)));
-      return;
+    if ((Number(own) === 1 && writers.size > 0) || replayed.has(String(fingerprint))) {
+      const advice = "combine the calls, or give each a key";
+      throw new NonRetryable(`once: a second call without a key in the same attempt or step cannot be applied; ${advice}`);
     }
-    const message = "once: a second call without a key in the same attempt does not run its function; combine the calls, or give each a key";
-    if (this.options.strict) {
-      throw new NonRetryable(message);
-    }
-    loggerOf(this.execution).warn(message, { execution: this.execution.id });
+    replayed.add((this.#replayed = String(fingerprint)));
   }
 }
 

@@ -1,4 +1,4 @@
-/** The rows of `carillon_outbox`. The server makes most checks of a job, and the relay parks a row that fails them. */
+/** The rows of `carillon_outbox`. */
 import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf";
 import { checkFields } from "./fields.js";
 import { JobSpecSchema, StepSchema, type JobSpec, type Step } from "./gen/carillon/v1/job_pb.js";
@@ -17,10 +17,7 @@ export interface OutboxOptions {
    * without which the jobs may still run concurrently.
    */
   sequenceKey?: string;
-  /**
-   * The server's `--max-payload-bytes`, so that a larger job throws instead of being parked after the commit. Without it, a payload above
-   * 1 MiB, which no server accepts, is refused, and one above the default of 256 KiB logs a warning.
-   */
+  /** The server's `--max-payload-bytes`. A job with a larger payload throws a RangeError. Default: 256 KiB, as on the server. */
   maxPayloadBytes?: number;
 }
 
@@ -45,9 +42,6 @@ export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey, maxPaylo
   }
   if (sequenceKey !== undefined && !isKey(sequenceKey, 255)) {
     throw new RangeError("sequenceKey: want 1 to 255 bytes of UTF-8 without NUL characters");
-  }
-  if (spec.sequenceKey !== "" && !isKey(spec.sequenceKey, 128)) {
-    throw new RangeError("job.sequenceKey: want at most 128 bytes of UTF-8 without NUL characters");
   }
   if (spec.sequenceKey !== "" && sequenceKey !== undefined && sequenceKey !== spec.sequenceKey) {
     throw new RangeError(`sequenceKey: differs from the job's own, ${JSON.stringify(spec.sequenceKey)}; leave it out`);

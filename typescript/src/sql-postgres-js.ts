@@ -50,7 +50,15 @@ export function isPostgresJs(db: object): db is Sql {
   return typeof db === "function" && "unsafe" in db && "typed" in db;
 }
 
+/** Refuses a transaction of version 3, which still runs statements after its end, and which lacks the method `rollback`. */
+export function checkPostgresJs(db: object): void {
+  if (isPostgresJs(db) && db.savepoint && !("rollback" in db)) {
+    throw new TypeError("this version of Postgres.js lets a late call join another transaction; upgrade to version 4");
+  }
+}
+
 export function postgresJsAdapter(sql: Sql): SqlAdapter {
+  checkPostgresJs(sql);
   const runStatement = statements(sql);
   const isPool = !sql.savepoint && !("release" in sql);
   const adapter: SqlAdapter = {

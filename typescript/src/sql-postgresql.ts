@@ -1,12 +1,11 @@
 import type { Execution } from "./execution.js";
 import type { SqlAdapter } from "./sql-adapter.js";
-import { beginAndCommit, isInPgTransaction, pgStatements, withPgClient, type PgClient, type PgPool, type PooledClient } from "./sql-drivers.js";
+import { beginAndCommit, pgStatements, withPgClient, type PgClient, type PgPool, type PooledClient } from "./sql-drivers.js";
 import { functionsFor, type OrmFunctions } from "./sql-functions.js";
-import { pipelinedPostgresqlInsert, withInsert } from "./sql-insert.js";
+import { pipelinedPostgresqlInsert, postgresqlInsert, withInsert } from "./sql-insert.js";
 import type { OnceOptions } from "./sql-once.js";
 import type { Job, OutboxOptions } from "./sql-outbox.js";
 import type { PostgresJsFunctions } from "./sql-postgres-js.js";
-import { warnOfUsage } from "./usage.js";
 
 export interface PgFunctions {
   /** Inserts a job into the outbox. Pass the client that has begun the transaction, not its pool. */
@@ -37,16 +36,9 @@ function pgAdapter(db: object): SqlAdapter | undefined {
     return undefined;
   }
   const client = db as PgClient;
+  const mayBeInTransaction = !("idleCount" in db) && client.getTransactionStatus?.() !== "I";
   const adapter: SqlAdapter = {
-    inTransaction() {
-      if ("idleCount" in db) {
-        return false;
-      }
-      if (client.getTransactionStatus === undefined) {
-        warnIfIdle(client).catch(() => {}); // The insert, which is queued next, reports a failure.
-      }
-      return client.getTransactionStatus?.() !== "I";
-    },
+    inTransaction: () => mayBeInTransaction,
     runStatement: pgStatements(client),
     runTransaction(body) {
       if (!("connect" in db) || "connectionParameters" in db) {
@@ -55,14 +47,12 @@ function pgAdapter(db: object): SqlAdapter | undefined {
       return withPgClient(db as PgPool<PooledClient>, (tx) => beginAndCommit(pgStatements(tx), (adapter) => body(tx, adapter)));
     },
   };
-  // The status of a busy client may be out of date, because it can be waiting for the response to ROLLBACK.
-  const isBusy = Reflect.get(db, "readyForQuery") === false && (client.getTransactionStatus?.() ?? "I") !== "I";
-  return isBusy ? withInsert(adapter, pipelinedPostgresqlInsert(pgStatements(client))) : adapter;
-}
-
-/** Clients that do not report their status are accepted outside a transaction, and programs may rely on that. */
-async function warnIfIdle(client: PgClient): Promise<void> {
-  if (!(await isInPgTransaction(client))) {
-    warnOfUsage(console, "enqueue: the connection is outside a transaction, so the job commits by itself");
+  if (!mayBeInTransaction) {
+    return adapter;
   }
+  if (client.getTransactionStatus === undefined) {
+    return withInsert(adapter, postgresqlInsert(pgStatements(client)));
+  }
+  // The status of a busy client may be out of date, because it can be waiting for the response to ROLLBACK.
+  return Reflect.get(db, "readyForQuery") === false ? withInsert(adapter, pipelinedPostgresqlInsert(pgStatements(client))) : adapter;
 }

@@ -83,7 +83,7 @@ function onceAs(format: Format, onceAsync: typeof asynchronous.once) {
     if (run.constructor.name === "AsyncFunction") {
       throw new NonRetryable("once: with SQLite, the function must be synchronous");
     }
-    return new OnceCall("sqlite", format, execution, { ...options, strict: options?.strict ?? isDrizzle(db) }).runSync(
+    return new OnceCall("sqlite", format, execution, options).runSync(
       (body) => (isDrizzle(db) ? db.transaction(body, { behavior: "immediate" }) : transaction(driver, body)),
       (sql, values) => runStatement(driver, sql, values),
       run,

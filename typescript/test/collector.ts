@@ -8,6 +8,7 @@ import { eventually } from "./server.js";
 export interface SentryEvent {
   exception: { values: { type: string; value: string; stacktrace?: { frames: { filename: string }[] } }[] };
   tags?: Record<string, string>;
+  breadcrumbs?: { message?: string }[];
 }
 
 export interface Span {

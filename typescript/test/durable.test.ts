@@ -233,7 +233,7 @@ test("once inside a step uses the step's key", async (t) => {
   const job = await launch(t, routesOf((e) =>
     many(2, (name) => e.run(name, async (key) => {
       await Promise.resolve();
-      sqlite.once(db, e, () => effects.push(name), { strict: true });
+      sqlite.once(db, e, () => effects.push(name));
       assert.notEqual(e.attempt, 1, "the first attempt fails after its commit");
       return key;
     })),

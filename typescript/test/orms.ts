@@ -10,12 +10,10 @@ import { BaseSQLiteDatabase, SQLiteSyncDialect } from "drizzle-orm/sqlite-core";
 import knex, { type Knex } from "knex";
 import { CamelCasePlugin, CompiledQuery, Kysely, MysqlDialect, PostgresDialect, SqliteDialect } from "kysely";
 import type { Dialect, Transaction } from "kysely";
-import * as kysely10 from "kysely-0.28.10";
 import Sqlite from "libsql";
 import { createPool } from "mysql2";
 import pg from "pg";
 import postgres from "postgres";
-import postgres3 from "postgres-3";
 
 export type Functions = typeof postgresql | typeof mysql | typeof sqlite;
 /** Runs a statement in a transaction. */
@@ -34,15 +32,12 @@ export interface Orm {
 /** A leaked connection soon exhausts so small a pool. */
 const max = 3;
 
-/** The last version of Kysely that runs statements on a transaction after its end. */
-const OldKysely = kysely10.Kysely as unknown as typeof Kysely;
-
-function withKysely(functions: Functions, dialect: Dialect, Database = Kysely): Orm {
+function withKysely(functions: Functions, dialect: Dialect): Orm {
   type Tables = { effects: { name: string } };
-  const db = new Database<Tables>({ dialect, plugins: [new CamelCasePlugin()] });
+  const db = new Kysely<Tables>({ dialect, plugins: [new CamelCasePlugin()] });
   const exec = (on: Kysely<Tables>) => (text: string) => on.executeQuery(CompiledQuery.raw(text)).then(() => {});
   return {
-    name: Database === Kysely ? "Kysely" : "Kysely 0.28.10",
+    name: "Kysely",
     db,
     exec: exec(db),
     transaction: (body) => db.transaction().execute(async (tx) => await body(tx, exec(tx))),
@@ -79,9 +74,7 @@ export function postgresqlOrms(connectionString: string): Orm[] {
       close: () => db.$client.end(),
     },
     withKysely(postgresql, new PostgresDialect({ pool: hiddenPool() })),
-    withKysely(postgresql, new kysely10.PostgresDialect({ pool: hiddenPool() }) as unknown as Dialect, OldKysely),
     withPostgresJs(postgres(connectionString, { max, onnotice() {} })),
-    withPostgresJs3(postgres3(connectionString, { max, onnotice() {} })),
     withDrizzleOnPostgresJs(postgres(connectionString, { max, onnotice() {} })),
     withKnex(postgresql, { client: "pg", connection: connectionString }),
     withAdapter(knex({ client: "pg", connection: connectionString, log: { warn() {} } })),
@@ -97,15 +90,6 @@ function withPostgresJs(db: postgres.Sql): Orm {
     transaction: (body) => db.begin(async (tx) => await body(tx, exec(tx))),
     once: (e, run, options) => postgresql.once(db, e, (tx) => run(exec(tx satisfies postgres.TransactionSql)), options),
     close: () => db.end({ timeout: 0 }),
-  };
-}
-
-function withPostgresJs3(db: postgres3.Sql): Orm {
-  const exec = (on: postgres3.TransactionSql) => (text: string) => on.unsafe(text).then(() => {});
-  return {
-    ...withPostgresJs(db as unknown as postgres.Sql),
-    name: "Postgres.js 3",
-    once: (e, run, options) => postgresql.once(db, e, (tx) => run(exec(tx)), options),
   };
 }
 
@@ -148,7 +132,6 @@ function withAdapter(db: Knex): Orm {
 export function mysqlOrms(uri: string): Orm[] {
   const pool = createPool({ uri, connectionLimit: max });
   const db = drizzleMySql(pool);
-  const oldDialect = new kysely10.MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) as never });
   const exec = (on: Pick<typeof db, "execute">) => (text: string) => on.execute(text).then(() => {});
   return [
     {
@@ -160,7 +143,6 @@ export function mysqlOrms(uri: string): Orm[] {
       close: () => pool.promise().end(),
     },
     withKysely(mysql, new MysqlDialect({ pool: createPool({ uri, connectionLimit: max }) })),
-    withKysely(mysql, oldDialect as unknown as Dialect, OldKysely),
     withKnex(mysql, { client: "mysql2", connection: uri }),
   ];
 }
@@ -189,7 +171,6 @@ export function sqliteOrms(filename: string): Orm[] {
       close: () => file.close(),
     },
     withKysely(sqlite, new SqliteDialect({ database: open() })),
-    withKysely(sqlite, new kysely10.SqliteDialect({ database: open() }) as unknown as Dialect, OldKysely),
     withKnex(sqlite, { client: Client, connection: { filename }, useNullAsDefault: true, pool: { min: 1, max: 1 } }),
   ];
 }

@@ -7,6 +7,8 @@ if (!Sentry.getClient()) {
   await import("./sentry-setup.js");
 }
 
+Sentry.addBreadcrumb({ message: "of other work" });
+
 const shared = new Error("shared");
 
 const handlers: Record<string, (e: Execution, signal: AbortSignal) => unknown> = {
@@ -19,6 +21,10 @@ const handlers: Record<string, (e: Execution, signal: AbortSignal) => unknown> =
   tag(e, signal) {
     Sentry.setTag("customer", "ada");
     return handlers.fail!(e, signal);
+  },
+  crumb(e) {
+    Sentry.addBreadcrumb({ message: `of ${e.id}` });
+    throw new NonRetryable(e.id);
   },
   reported() {
     const error = new Error("reported");

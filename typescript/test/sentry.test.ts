@@ -24,7 +24,7 @@ async function start(t: TestContext, options: ProgramOptions, env: NodeJS.Proces
     await eventually(() => collector.events.length >= count, () => `${count} events, not ${collector.events.length}\n${q.log}`);
     process.kill(worker.pid, "SIGTERM");
     await worker.ended;
-    return collector.events.map(({ tags = {}, exception }) => ({ tags, error: exception.values.at(-1)! }));
+    return collector.events.map(({ tags = {}, breadcrumbs = [], exception }) => ({ tags, breadcrumbs, error: exception.values.at(-1)! }));
   };
   return { q, ends, stop };
 }
@@ -59,6 +59,18 @@ for (const [name, [options, env]] of Object.entries(setups)) {
     const { error } = events.find(({ tags }) => tags["carillon.task"] === "fail")!;
     assert.equal(error.value, "attempt 2");
     assert.match(error.stacktrace!.frames.at(-1)!.filename, /sentry-handlers\.js$/);
+  });
+}
+
+for (const [name, [options, env]] of Object.entries(setups)) {
+  test(`an event has no breadcrumbs of other work, with a handler ${name}`, async (t) => {
+    const { ends, stop } = await start(t, { ...options, concurrency: 1 }, env);
+    await ends("crumb", "DEAD");
+    await ends("crumb", "DEAD");
+    for (const { breadcrumbs, error } of await stop(2)) {
+      const messages = breadcrumbs.map(({ message }) => message);
+      assert.deepEqual(messages, options.mode ? [] : [`of ${error.value}`]);
+    }
   });
 }
 

@@ -2,19 +2,23 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { promisify } from "node:util";
-import { create } from "@bufbuild/protobuf";
+import { create, fromJson, type JsonValue } from "@bufbuild/protobuf";
 import { after, Code, Execution, Kind, NonRetryable, route } from "@carillon-scheduler/client";
 import { mysql, postgresql, sqlite, type Job, type OnceOptions, type OutboxOptions, type SqlAdapter } from "@carillon-scheduler/client/sql";
-import { LeaseSchema } from "@carillon-scheduler/client/v1";
+import { JobSpecSchema, LeaseSchema } from "@carillon-scheduler/client/v1";
 import { drizzle } from "drizzle-orm/node-postgres";
+import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
 import { build } from "esbuild";
 import type { Knex } from "knex";
+import * as oldKysely from "kysely-0.28.10";
 import type { RowDataPacket } from "mysql2/promise";
 import pg from "pg";
 import postgres from "postgres";
+import postgres3 from "postgres-3";
 import { startMySQL, startPostgreSQL, startSqlite } from "./databases.js";
 import { runExample } from "./examples.js";
 import { mysqlOrms, postgresqlOrms, sqliteOrms, type Exec, type Functions, type Orm } from "./orms.js";
@@ -123,23 +127,19 @@ async function testEveryDatabase(t: TestContext, queue: string, db: Database): P
     assert.equal(await effects(db, "partial"), 1);
   });
 
-  await t.test("a second call without a key warns, or fails if it is strict, also after a replay", async (t) => {
-    const warn = t.mock.method(console, "warn", () => {});
+  await t.test("a second call without a key fails, also after a replay", async () => {
     for (const execution of [delivery("twice"), delivery("twice")]) {
-      warn.mock.resetCalls();
-      await db.once(execution, effect("debit"), () => "debit", { strict: true });
-      await assert.rejects(db.once(execution, effect("credit"), () => "credit", { strict: true }), repeated);
-      assert.equal(await db.once(execution, effect("credit"), () => "credit", { strict: false }), "debit");
-      assert.match(String(warn.mock.calls[0]?.arguments[0]), repeated.message);
+      await db.once(execution, effect("debit"), () => "debit");
+      await assert.rejects(db.once(execution, effect("credit"), () => "credit"), repeated);
     }
     assert.deepEqual([await effects(db, "debit"), await effects(db, "credit")], [1, 0]);
   });
 
-  await t.test("a strict call may follow a failed one, and calls with keys may repeat", async () => {
+  await t.test("a call may follow a failed one, and calls with keys may repeat", async () => {
     const execution = delivery("again");
-    await assert.rejects(db.once(execution, effect("again"), () => assert.fail("declined"), { strict: true }), /declined/);
+    await assert.rejects(db.once(execution, effect("again"), () => assert.fail("declined")), /declined/);
     for (const key of ["it's \\ ?", undefined, "it's \\ ?"]) {
-      await db.once(execution, effect("again"), () => {}, { key, strict: true });
+      await db.once(execution, effect("again"), () => {}, { key });
     }
     assert.equal(await effects(db, "again"), 2);
   });
@@ -193,16 +193,15 @@ async function testServer(t: TestContext, db: Database, countWaiting: string, ki
     assert.deepEqual(await race("takeover", () => assert.fail()), ["failed", "second", 1]);
   });
 
-  await t.test("of two concurrent strict calls without a key, one fails", async () => {
+  await t.test("of two concurrent calls without a key, one fails", async () => {
     for (const execution of [delivery("together"), delivery("together")]) {
-      const calls = [1, 2].map(() => db.once(execution, effect("together"), () => {}, { strict: true }));
+      const calls = [1, 2].map(() => db.once(execution, effect("together"), () => {}));
       await assert.rejects(Promise.all(calls), repeated);
       await Promise.any(calls);
     }
   });
 
-  const skip = t.name === "Postgres.js 3" && "the driver throws an uncaught exception when it writes to the closed connection";
-  await t.test("a lost connection is a retryable failure", { skip }, async () => {
+  await t.test("a lost connection is a retryable failure", async () => {
     const lose = (exec: Exec) => Promise.allSettled([exec(killConnection)]).then(() => "lost");
     await assert.rejects(db.once(delivery("lost"), effect("lost"), lose), (error) => !(error instanceof NonRetryable));
     assert.deepEqual([await db.once(delivery("lost"), effect("lost"), () => "retried"), await effects(db, "lost")], ["retried", 1]);
@@ -260,6 +259,21 @@ async function testRollbackRace(db: Database, api: typeof postgresql, transactio
   assert.deepEqual((await client.jobs.listJobs({ queue })).jobs, []);
 }
 
+async function testSteps(t: TestContext, api: typeof postgresql, transaction: Transact, calls = ["enqueue", "once"]): Promise<void> {
+  const queue = `steps-${randomUUID()}`;
+  const kind = new Kind<string, void>("step", { queue });
+  const handler = kind.handle(async (call, execution) => {
+    await execution.run("own", () => transaction((tx) => api.enqueue(tx as SqlAdapter, {})).then(() => {}));
+    const write = (tx: SqlAdapter) => (call === "once" ? api.once(tx, execution, () => {}) : api.enqueue(tx, {}));
+    await transaction((tx) => execution.run("write", () => write(tx as SqlAdapter)));
+  });
+  t.after(server.work({ queues: [queue], logger: quiet, concurrency: 1 }, route(handler)));
+  for (const call of calls) {
+    await client.jobs.createJob({ job: kind.job(call, { id: `${queue}-${call}` }) });
+    await assert.rejects(kind.result(client, `${queue}-${call}`), /step "write" has left its changes in an open transaction of \w+/);
+  }
+}
+
 async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm: Orm): Promise<void> {
   await t.test("enqueueing outside a transaction, or after its end, is refused", async () => {
     await assert.rejects(later(() => api.enqueue(orm.db as SqlAdapter, {})), /pass its transaction/);
@@ -281,10 +295,8 @@ async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm
     await eventually(async () => (await client.jobs.listJobs({ queue })).jobs.length === 3, () => "the jobs are relayed");
   });
 
-  await t.test("once is strict by default, and leaves its connection in autocommit mode", async () => {
-    const execution = delivery("default");
-    await orm.once(execution, () => {});
-    await assert.rejects(later(() => orm.once(execution, () => {})), repeated);
+  await t.test("once leaves its connection in autocommit mode", async () => {
+    await orm.once(delivery("default"), () => {});
     await Promise.all([1, 2, 3].map(() => orm.exec(effect("alone"))));
     assert.equal(await effects(db, "alone"), 3);
   });
@@ -302,6 +314,18 @@ async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm
     await orm.transaction(once);
     assert.equal(await effects(db, "joined"), 1);
   });
+
+  if (!orm.name.startsWith("synchronous")) {
+    await t.test("a late call does not join the next transaction of its connection", async () => {
+      const [ended] = (await orm.transaction((tx) => [tx])) as [SqlAdapter];
+      await orm.transaction(() => assert.rejects(api.enqueue(ended, {}), /transaction/i));
+    });
+  }
+
+  if (!orm.name.startsWith("synchronous") && orm.name !== "an adapter") {
+    await t.test("a step must end the transaction in which it writes", (t) =>
+      testSteps(t, api, async (body) => await orm.transaction(body)));
+  }
 
   if (orm.name === "Knex") {
     await t.test("a function that calls rollback does not succeed", async () => {
@@ -322,7 +346,8 @@ test("PostgreSQL", async (t) => {
       await tx.query(end);
       tx.release();
     },
-    once: (e, sql, then, options) => postgresql.once(pool, e, (tx) => tx.query(sql).then(() => then((sql) => tx.query(sql))), options),
+    once: (e, sql, then, options) =>
+      postgresql.once(pool, e, (tx) => tx.query(sql).then(() => then((sql) => tx.query(sql).then(() => {}))), options),
     onceBytes: (e, result) => postgresql.onceBytes(pool, e, () => result),
     pruneOnce: (ageMs) => postgresql.pruneOnce(pool, ageMs),
   };
@@ -353,23 +378,34 @@ test("PostgreSQL", async (t) => {
     const [same, other] = [new pg.Pool({ connectionString: url }), new pg.Pool({ connectionString: url, options: "-c search_path=other" })];
     t.after(() => Promise.all([same.end(), other.end()]));
     for (const execution of [delivery("two"), delivery("two")]) {
-      const once = (on: pg.Pool, result: number) => postgresql.once(on, execution, () => result, { strict: true });
+      const once = (on: pg.Pool, result: number) => postgresql.once(on, execution, () => result);
       assert.deepEqual(await Promise.all([once(pool, 1), once(other, 2)]), [1, 2]);
       await assert.rejects(once(same, 3), repeated);
     }
   });
 
-  await t.test("a plain driver warns of a second call, of a changed result, and of an idle client that has no status", async (t) => {
-    const warn = t.mock.method(console, "warn", () => {});
-    const execution = delivery("lenient");
-    await postgresql.once(pool, execution, async (tx) => {
-      await postgresql.enqueue({ query: (sql, values) => tx.query(sql, values) }, {});
-      return new Date();
-    });
-    await postgresql.once(pool, execution, () => {});
-    const idle = await pool.connect();
-    await postgresql.enqueue({ query: (sql, values) => idle.query(sql, values) }, {}).finally(() => idle.release());
-    assert.match(warn.mock.calls.map((call) => String(call.arguments[0])).join("\n"), /^.*Date.*\n.*a second call.*\n.*outside a transaction.*$/);
+  await t.test("a client that does not report its status enqueues only in a transaction", async () => {
+    await postgresql.once(pool, delivery("no status"), (tx) => postgresql.enqueue({ query: (sql, values) => tx.query(sql, values) }, {}));
+    await assert.rejects(postgresql.enqueue({ query: (sql, values) => pool.query(sql, values) }, {}), /not a pool/);
+  });
+
+  await t.test("the transactions of libraries that cannot notice a late call are refused", async (t) => {
+    const kysely = new oldKysely.Kysely({ dialect: new oldKysely.PostgresDialect({ pool: new pg.Pool({ connectionString: url }) }) });
+    const sql = postgres3(url);
+    t.after(() => Promise.all([kysely.destroy(), sql.end()]));
+    const enqueue = (tx: object) => postgresql.enqueue(tx as SqlAdapter, {});
+    await assert.rejects(kysely.transaction().execute(enqueue), /version of Kysely.*upgrade/);
+    await assert.rejects(sql.begin(enqueue), /version of Postgres.js.*upgrade/);
+    await assert.rejects(drizzlePostgresJs(sql as never).transaction(enqueue), /version of Postgres.js.*upgrade/);
+  });
+
+  await t.test("a step must end the transaction in which a client enqueues", async (t) => {
+    const transaction: Transact = async (body) => {
+      const tx = await pool.connect();
+      await tx.query("BEGIN");
+      await body(tx).finally(() => tx.query("ROLLBACK").finally(() => tx.release()));
+    };
+    await testSteps(t, postgresql, transaction, ["enqueue"]);
   });
 
   await t.test("an unsuitable database, or overlapping calls in one transaction, are refused", async () => {
@@ -397,6 +433,7 @@ test("PostgreSQL", async (t) => {
 
   await t.test("a result that is not JSON is rolled back, and the error says so", async () => {
     await assert.rejects(db.once(delivery("bigint"), effect("bigint"), () => 1n), /BigInt; once has rolled back/);
+    await assert.rejects(db.once(delivery("bigint"), effect("bigint"), () => new Date()), /Date.*once has rolled back/);
     assert.equal(await effects(db, "bigint"), 0);
   });
 
@@ -461,7 +498,8 @@ test("MySQL", async (t) => {
       await tx.query(end);
       tx.release();
     },
-    once: (e, sql, then, options) => mysql.once(pool, e, (tx) => tx.query(sql).then(() => then((sql) => tx.query(sql))), options),
+    once: (e, sql, then, options) =>
+      mysql.once(pool, e, (tx) => tx.query(sql).then(() => then((sql) => tx.query(sql).then(() => {}))), options),
     onceBytes: (e, result) => mysql.onceBytes(pool, e, () => result),
     pruneOnce: (ageMs) => mysql.pruneOnce(pool, ageMs),
   };
@@ -546,19 +584,24 @@ test("SQLite", async (t) => {
     ];
     for (const [limit, make] of limits) {
       await client.jobs.createJob({ job: { ...make(limit), queue: "limits" } });
-      await db.enqueue(make(limit), "ROLLBACK", { maxPayloadBytes: 256 << 10 });
+      await db.enqueue(make(limit), "ROLLBACK");
       await assert.rejects(client.jobs.createJob({ job: make(limit + 1) }), { code: Code.InvalidArgument });
-      assert.throws(() => sqlite.enqueue(file, make(limit + 1), { maxPayloadBytes: 256 << 10 }), RangeError);
+      assert.throws(() => sqlite.enqueue(file, make(limit + 1)), RangeError);
     }
   });
 
-  await t.test("a payload above the default limit warns unless the limit is known", async (t) => {
-    const warn = t.mock.method(console, "warn", () => {});
-    await db.enqueue({ payload: new Uint8Array(256 << 10) }, "ROLLBACK");
+  await t.test("enqueue agrees with the server on options and steps", async () => {
+    const cases = JSON.parse(readFileSync("../client/sqljobs/testdata/limits.json", "utf8")) as [string, JsonValue, JsonValue][];
+    for (const [field, valid, invalid] of cases) {
+      await db.enqueue(fromJson(JobSpecSchema, valid), "ROLLBACK");
+      const message = new RegExp(field.replaceAll("_", ""), "i");
+      assert.throws(() => sqlite.enqueue(file, fromJson(JobSpecSchema, invalid)), { name: "RangeError", message });
+    }
+  });
+
+  await t.test("a payload above the default limit is refused unless the limit is raised", async () => {
+    assert.throws(() => sqlite.enqueue(file, { payload: new Uint8Array(300_000) }), /is 300000; .*maxPayloadBytes/);
     await db.enqueue({ payload: new Uint8Array(1 << 20) }, "ROLLBACK", { maxPayloadBytes: 1 << 20 });
-    assert.equal(warn.mock.callCount(), 0);
-    await db.enqueue({ payload: new Uint8Array((256 << 10) + 1) }, "ROLLBACK");
-    assert.match(String(warn.mock.calls[0]?.arguments[0]), /maxPayloadBytes/);
   });
 
   await t.test("a malformed job or key is refused before it is inserted", () => {
@@ -567,13 +610,13 @@ test("SQLite", async (t) => {
       [{}, {}, /idle connection/],
       [{ id: "x".repeat(129) }, {}, /id: want/],
       [{ payloadJson: '1,"queue":"other"' }, {}, /payloadJson: /],
-      [{ payloadRef: "x".repeat((4 << 20) - '{"payloadRef":""}'.length + 1) }, {}, /at most 4194304 bytes of JSON, is 4194305/],
+      [{ payloadText: "\u0001".repeat(1 << 20) }, { maxPayloadBytes: 1 << 20 }, /at most 4194304 bytes of JSON/],
       [{}, { idempotencyKey: "k".repeat(129) }, /idempotencyKey: want/],
       [{}, { sequenceKey: "k".repeat(256) }, /sequenceKey: want/],
       [{}, { sequenceKey: "" }, /sequenceKey: want/],
-      [{ payloadText: "x".repeat((1 << 20) + 1) }, {}, /payload: want at most 1048576 bytes, is 1048577/],
+      [{ payloadText: "x".repeat((1 << 20) + 1) }, { maxPayloadBytes: 1 << 20 }, /payload: want at most 1048576 bytes, is 1048577/],
       [{ steps: [{ payloadJson: '"é"' }] }, { maxPayloadBytes: 3 }, /steps\[0].payload: want at most 3 bytes, is 4/],
-      [{ payloadText: "x", steps: [{ payload: new Uint8Array(1 << 20) }] }, { maxPayloadBytes: 1 << 20 }, /with those of the steps/],
+      [{ payloadText: "x", steps: [{ name: "a", payload: new Uint8Array(1 << 20) }] }, { maxPayloadBytes: 1 << 20 }, /those of the steps/],
       [{}, { maxPayloadBytes: 0 }, /maxPayloadBytes: want/],
       [{}, { maxPayloadBytes: (1 << 20) + 1 }, /maxPayloadBytes: want/],
     ];

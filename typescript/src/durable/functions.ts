@@ -48,6 +48,12 @@ export class Functions {
       const timedOut = error instanceof StepTimeout;
       return { case: "failure", value: { ...describeError(error), attempt, timedOut, policy, runTime: runTime() } };
     }
+    for (const check of step.checks ?? []) {
+      const problem = await check();
+      if (problem !== undefined) {
+        throw this.calls.refuse(`durable step "${name}" ${problem}`);
+      }
+    }
     return { case: "run", value: { runTime: runTime(), policy, result: this.#check(name, () => this.#encode(name, value)) } };
   }
 

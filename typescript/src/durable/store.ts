@@ -37,6 +37,8 @@ export interface JournalStore {
 export interface RunningStep {
   name: string;
   key: string;
+  /** Are called when the function has succeeded. Each may return a reason why the step must not be recorded. */
+  checks?: (() => Promise<string | undefined>)[];
 }
 
 /** An asynchronous operation that a handler has started outside its steps. */

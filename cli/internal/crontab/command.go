@@ -41,7 +41,7 @@ func Command(dial connection.Dialer) *cmd.Command {
 			"FILE may be a directory of crontabs, such as /etc/cron.d.\n\n" +
 			"The first SIGINT or SIGTERM lets running commands finish within --grace, and the second stops them.\n" +
 			"See docs/guides/cron.md.",
-		Examples: `# Run a crontab, with the console at http://127.0.0.1:7070/console/.
+		Examples: `# Run a crontab, and log a link that signs you in to its console.
 			carillon cron ./crontab
 			# Send email about failed and missed runs to each line's MAILTO.
 			carillon cron --smtp-addr localhost:25 /etc/crontab

@@ -12,7 +12,7 @@ from support import HANG, eventually, execution_of, has_exited, lease_process_of
 import carillon
 
 TASKS = """
-import ctypes, multiprocessing, os, pathlib, time
+import asyncio, ctypes, multiprocessing, os, pathlib, subprocess, time
 import carillon
 
 app = carillon.App()
@@ -36,6 +36,21 @@ def fork() -> None:
     with multiprocessing.get_context("fork").Pool(1) as pool:
         pool.apply(started, ["fork"])
         wait_for("end")
+
+SLEEP = ["sh", "-c", "echo $$ $PPID >pids.new; mv pids.new pids; exec sleep 600"]
+
+@app.task
+def check_subprocess() -> None:
+    subprocess.run(SLEEP, check=True)
+
+@app.task
+def own_error() -> None:
+    if subprocess.run(SLEEP).returncode:
+        raise RuntimeError("the program has failed")
+
+@app.task
+async def await_subprocess() -> None:
+    await asyncio.to_thread(check_subprocess.function)
 
 @app.task
 def leave_child() -> None:
@@ -81,6 +96,29 @@ def test_a_suspended_worker_loses_its_leases_and_stops_claiming(app, start_worke
     eventually(lambda: "lost" in outcomes_of(app.client, job))
     time.sleep(3)  # Nothing signals the absence of a claim. A slow machine only makes fewer of them.
     assert execution_of(app.client, job)["attempt"] <= attempt + 1  # One claim was waiting already.
+
+
+def test_a_worker_that_wakes_up_does_not_start_a_job_whose_lease_has_ended(app, start_worker, tmp_path):
+    worker = start_worker()
+    eventually(lambda: f"-{worker.pid}" in str(app.client.call("ActivityService/ListWorkers", {})))
+    worker.send_signal(signal.SIGSTOP)
+    job = app.job("wait_for", {"name": "end"}, lease=1, retry=carillon.Retry(max_attempts=1)).enqueue()
+    eventually(lambda: job.state() == "dead")
+    worker.send_signal(signal.SIGCONT)
+    app.job("hold_gil", {"seconds": 0}).enqueue().result(HANG)
+    assert not (tmp_path / "waits for end").exists()
+
+
+@pytest.mark.parametrize(
+    ("task", "flags"), [("own_error", ()), ("await_subprocess", ()), ("check_subprocess", ("--processes=1",))], ids=str
+)
+def test_a_task_whose_subprocess_gets_the_stop_signal_is_interrupted(app, start_worker, tmp_path, task, flags):
+    worker, job = start_worker("--grace=3600", *flags), app.job(task).enqueue()
+    eventually((tmp_path / "pids").exists)
+    others = (tmp_path / "pids").read_text().split() if flags else ()  # systemd also signals those in other groups.
+    for pid in (*others, -worker.pid):
+        os.kill(int(pid), signal.SIGTERM)
+    assert (worker.wait(HANG), outcomes_of(app.client, job)) == (0, ["released"])
 
 
 def test_a_worker_exits_if_its_lease_process_is_killed(start_worker):

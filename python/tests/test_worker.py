@@ -381,7 +381,7 @@ def test_an_oversized_result_is_truncated_and_still_succeeds(make_app, proxy, wo
 def test_a_task_learns_that_its_lease_is_lost(make_app, proxy, work):
     app, retried, reasons = make_app(proxy.address), threading.Event(), []
 
-    @app.task(lease=1, retry=carillon.Retry(first_delay=0.01))
+    @app.task(lease=3, retry=carillon.Retry(first_delay=0.01))
     def task() -> int:
         execution = carillon.current()
         if execution.attempt == 1:

@@ -20,8 +20,9 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
-from . import _background, _django_connections, _gevent, _middleware, _sentry, _sources, _tracing, _values, _waiting
+from . import _background, _django_connections, _gevent, _middleware, _sentry, _signals, _sources, _tracing, _values, _waiting
 from ._abandonable import Abandonable
+from ._databases.bridge import run_inline
 from ._durable.calls import ChildFailed
 from ._durable.journal import Failure, Journal, Suspended
 from ._durable.linger import Linger
@@ -37,6 +38,10 @@ log = logging.getLogger("carillon.worker")
 
 _FORCE_DELAY = 1.0
 """The seconds that a thread has to react to its timeout before Interrupted is raised in it."""
+
+_POLL_INTERVAL = 0.01
+_SIGNAL_LATENCY = 0.05
+"""The most seconds that a task which has failed waits for the main thread to run its signal handlers."""
 
 _Recorded = ChildFailed | StepFailed | Cancelled
 """The errors that every attempt would get again."""
@@ -78,6 +83,7 @@ class Host:
     app: App
     loop: asyncio.AbstractEventLoop
     options: AttemptOptions
+    shutdown: _signals.Shutdown
     send: Callable[[tuple[Any, ...]], None]
     """Sends a message to the lease process."""
     finish: Callable[[int, Message], None]
@@ -121,10 +127,9 @@ class Attempt:
         self._kind = self.execution.kind
         self._task = host.app.tasks.get(self._kind)
         self._payload = lease.get("payload", "")
-        self._at_most_once = lease.get("atMostOnce", False)
         self._has_payload_ref = bool(lease.get("payloadRef"))
         self._deadline = lease["received"] + _timeout_of(lease)
-        self._was_forced = False
+        self._was_called = self._was_forced = False
         self._coroutine: Abandonable | None = None
         self._thread: int | None = None
         self._thread_lock = threading.Lock()
@@ -211,6 +216,33 @@ class Attempt:
             self._journal_error.__cause__ = raised
         return self._journal_error
 
+    async def notice_stop_signal(self, error: BaseException) -> None:
+        """Interrupts the attempt if the worker's own stop signal has caused an error. It blocks if the thread has no event loop."""
+        if self.execution.reason or not isinstance(error, Exception | SystemExit) or isinstance(error, Snooze):
+            return
+        is_async, shutdown = asyncio._get_running_loop() is not None, self.host.shutdown
+        if not is_async and not self.host.options.in_own_process:
+            self._let_signal_handlers_run()
+        if not shutdown.may_explain(error):
+            return
+        deadline = time.monotonic() + _signals.SKEW  # The subprocess may have been faster than the worker.
+        while not shutdown.has_begun and time.monotonic() < deadline:
+            if is_async:
+                await asyncio.sleep(_POLL_INTERVAL)
+            else:
+                time.sleep(_POLL_INTERVAL)
+        if shutdown.has_begun and not self.execution.reason:
+            self.execution.reason = "shutdown"
+            self.execution.cancelled.set()
+            self.send("signalled")
+
+    def _let_signal_handlers_run(self) -> None:
+        """Python runs them only in the main thread, which has the event loop of a worker that handles signals."""
+        has_run = threading.Event()
+        with contextlib.suppress(RuntimeError):  # The worker has ended.
+            self.host.loop.call_soon_threadsafe(has_run.set)
+            has_run.wait(_SIGNAL_LATENCY)
+
     def _leave_task(self, kind: object, raised: BaseException | None, trace: object) -> bool:
         """Shows middleware a failed durable call as an exception, and a suspension as a normal return."""
         if (ending := self.imposed_ending(raised)) and not isinstance(ending, Suspended):
@@ -258,6 +290,7 @@ class Attempt:
                         _background.run(self.execution._carillon_scheduler().close())
             outcome = self._success(result)
         except BaseException as error:  # Even sys.exit() must fail only this attempt.
+            run_inline(self.notice_stop_signal(error))
             outcome = self._failure(error)
         self._finish(outcome)
 
@@ -272,14 +305,12 @@ class Attempt:
                 result = await self.await_task(self._call())
             outcome = self._success(result)
         except BaseException as error:
+            with contextlib.suppress(asyncio.CancelledError):  # Another interruption has come first.
+                await self.notice_stop_signal(error)
             outcome = self._failure(error)
-        while self.thread_calls and self._waits_for_threads():
+        while self.thread_calls and self.execution.reason:  # The next attempt must not run beside them.
             await asyncio.sleep(0.05)
         self._finish(outcome)
-
-    def _waits_for_threads(self) -> bool:
-        """Otherwise each retry after a timeout could leave another thread behind, and a process would be killed while they clean up."""
-        return self.execution.reason == "timeout" or (self.host.options.in_own_process and self.execution.reason is not None)
 
     async def await_task(self, coroutine: Awaitable[Any]) -> Any:
         """Awaits an async task, and then the durable calls that it has left in progress."""
@@ -324,6 +355,7 @@ class Attempt:
         except TypeError as error:
             raise NonRetryable(str(error)) from None
         self.execution.raise_if_cancelled()
+        self._was_called = True
         return self._task.function(**arguments)
 
     def _success(self, result: object) -> Message:
@@ -353,6 +385,8 @@ class Attempt:
         if isinstance(error, Snooze):
             return {"snoozed": error._carillon_message}
         if isinstance(error, Interrupted | asyncio.CancelledError) and self.execution.reason:
+            if self.execution.reason == "shutdown" and not self._was_called:
+                return {"released": {"unstarted": True}}
             if self.execution.reason != "timeout":
                 if self._was_forced:  # Its traceback shows what did not stop when it was asked to.
                     self._log_failure(f"was interrupted ({self.execution.reason})", error)
@@ -374,11 +408,12 @@ class Attempt:
         is_too_old = isinstance(error, NeedsUpgrade | ServerNeedsUpgrade) or (self._kind and not self._task)
         if is_too_old and self.host.options.wait_for_upgrade:  # The lease process logs this, at a limited rate.
             failed["waitForUpgrade"] = duration("wait_for_upgrade", self.host.options.wait_for_upgrade)
-            if self._at_most_once and not isinstance(error, ServerNeedsUpgrade):
+            if not self._was_called:
                 failed["unstarted"] = True
         # Waiting uses no attempt, so a later one suggests that the server fails the job instead.
         if not isinstance(error, Cancelled) and ("waitForUpgrade" not in failed or self.execution.attempt > 1):
-            self._log_failure("failed", error)
+            is_released = self.execution.reason == "shutdown" and "nonRetryable" not in failed
+            self._log_failure("was interrupted (shutdown)" if is_released else "failed", error)
         self._prepare_report(error)
         return {"failed": failed}
 
@@ -420,7 +455,7 @@ def _scheduler(host: Host, number: int, lease: Message, journal: Journal) -> Sch
 
     timeout = _timeout_of(lease)
     item: Message = {"executionId": lease["executionId"], "leaseToken": lease["leaseToken"]}
-    if host.options.in_own_process and timeout < math.inf:
+    if timeout < math.inf:
         item["workerEnforcesTimeout"] = True
     store = ServerStore(host.batcher, lease, {"worker": host.worker, "items": [item]}, journal.interrupted, functools.partial(send, "lost"))
     linger = Linger(host.options.linger, lease["received"] + timeout / 2, functools.partial(send, "lingering"))

@@ -25,7 +25,7 @@ from . import _logs, _sentry, _threads, _tracing
 from ._attempt import Attempt, Host
 from ._leases.channel import Decoder, StartFailed, frame, receive
 from ._resources import resident_bytes
-from ._signals import FORCE_SIGNAL, on_stop_signals
+from ._signals import FORCE_SIGNAL, Shutdown, on_stop_signals
 from ._wire import Message
 
 _FLUSH_TIMEOUT = 3.0
@@ -33,7 +33,8 @@ _FLUSH_TIMEOUT = 3.0
 
 
 class _Child:
-    def __init__(self, work: socket.socket, control: socket.socket) -> None:
+    def __init__(self, work: socket.socket, control: socket.socket, shutdown: Shutdown) -> None:
+        self._shutdown = shutdown
         self._work = work
         self._control = control
         self._pid = os.getpid()
@@ -77,7 +78,7 @@ class _Child:
             self._send(("untraced",))
         if not logging.root.handlers:  # Importing the app has not configured logging.
             logging.root.addHandler(_logs.Forward(self._send))
-        host = Host(worker, app, asyncio.new_event_loop(), options, self._send, self._finish, self._hold_report)
+        host = Host(worker, app, asyncio.new_event_loop(), options, self._shutdown, self._send, self._finish, self._hold_report)
         if capture_logs:
             logging.root.addHandler(_logs.Capture(host))
         threading.Thread(target=self._run_loop, args=[host.loop], name="carillon-loop", daemon=True).start()
@@ -102,6 +103,8 @@ class _Child:
                     attempt.interrupt(reason)
                 case ("suspend",), Attempt() as attempt:
                     attempt.give_up_slot()
+                case ("stopping",), _:
+                    self._shutdown.begin()
 
     def _force(self, *signal_details: object) -> None:
         """Is put off while the main thread sends a message, because an exception would leave half of that in the socket."""
@@ -158,5 +161,6 @@ def main(work: int, control: int, tracker: int) -> None:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)  # A killed process would lose its buffer.
     # Only the worker decides when to stop. The signals are caught, because the programs that tasks start would inherit ignoring them.
-    with on_stop_signals(lambda: None):
-        _Child(socket.socket(fileno=work), socket.socket(fileno=control)).serve()
+    shutdown = Shutdown()
+    with on_stop_signals(shutdown, lambda: None):
+        _Child(socket.socket(fileno=work), socket.socket(fileno=control), shutdown).serve()

@@ -16,6 +16,7 @@ import re
 import socket
 import subprocess
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal
 
@@ -48,8 +49,8 @@ class Worker:
     grace: how long running tasks may continue after a stop. They are then interrupted, and their jobs released.
     name: identifies the worker in histories. Default: the host name and process id.
     capture_logs: whether to store what tasks log with their attempts.
-    stuck_after: when a task that is still running counts as stuck. Default: 10 seconds after its timeout, and 5 minutes after a
-        cancellation or a lost lease.
+    stuck_after: when a task that is still running counts as stuck. The retry of an attempt that has timed out waits no longer than
+        this. Default: 10 seconds after its timeout, and 5 minutes after a cancellation or a lost lease.
     max_stuck: at this many stuck tasks, the worker shuts down and raises WorkerStuck. Default and maximum: all its slots. -1: never.
     wait_for_upgrade: how long a job with an unknown task or argument waits for a newer worker, up to 7 days.
     linger: how long a task that waits in a durable call stays in memory before it is suspended, up to a minute. 0 turns that off.
@@ -129,7 +130,7 @@ class Worker:
         It outlasts outages. It raises CarillonError if the server rejects its claims permanently, WorkerStuck at max_stuck, and
         RuntimeError if its processes or its health probe cannot start. It calls run_async, so a subclass needs to override only that.
         """
-        with _signals.on_stop_signals(self.stop):
+        with _signals.on_stop_signals(self._carillon_run.shutdown, self.stop):
             asyncio.run(self._carillon_run.run_on_own_loop())
 
     async def run_async(self) -> None:
@@ -154,6 +155,7 @@ class _Run:
     def __init__(self, worker: Worker, app: App, config: Config, capture_logs: bool, options: AttemptOptions) -> None:
         self.load: Callable[[], App] | None = None  # Set by a command that knows how task processes can load the app.
         self.options = options
+        self.shutdown = _signals.Shutdown()
         self._worker = worker
         self._app = app
         self._config = config
@@ -191,6 +193,7 @@ class _Run:
             raise
 
     def stop(self) -> None:
+        self.shutdown.begin()
         self._leases.stop()
 
     def health_problem(self) -> str | None:
@@ -204,7 +207,8 @@ class _Run:
         _logs.enable_own_loggers()
         config = self._final_config()
         name = self._worker.name
-        host = Host(name, self._app, asyncio.get_running_loop(), self.options, self._leases.send_paced, self._finish, self._reports.hold)
+        loop = asyncio.get_running_loop()
+        host = Host(name, self._app, loop, self.options, self.shutdown, self._leases.send_paced, self._finish, self._reports.hold)
         capture = _logs.Capture(host)
         if self._capture_logs and not config.pool:
             logging.root.addHandler(capture)
@@ -239,6 +243,8 @@ class _Run:
 
     def _receive(self, host: Host, status: _health.Status, message: tuple[Any, ...]) -> None:
         match message:
+            case ("start", number, lease) if time.monotonic() >= lease["confirmAfter"]:  # This process was blocked or suspended.
+                self._leases.send(("confirm", number, lease))
             case ("start", number, lease):
                 started = self._attempts[number] = Attempt(host, number, lease)
                 self._worker.attempts_started += 1

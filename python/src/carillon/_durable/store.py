@@ -113,7 +113,7 @@ class ServerStore(Store):
         self._level, self._has_journal = lease.get("level", 0), lease.get("hasJournal")
         self._length = parse_duration(lease.get("leaseLength", "1s"))
         self._heartbeat = heartbeat
-        self.lease_end = -math.inf if lease["wasRepeated"] else lease["received"] + self._length
+        self.lease_end = lease["confirmAfter"]
         self._interrupted = interrupted
         self._report_lost = report_lost
 

@@ -10,7 +10,7 @@ import time
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, item_results
 from .._node import TLSError
-from .._wire import Message, new_key
+from .._wire import Message, new_key, parse_duration
 from ..errors import CarillonError
 from .channel import Config
 from .reporter import Reporter
@@ -43,8 +43,8 @@ class Claims:
         self._exchanges_resume = self._failure_logged = -math.inf
         self._has_tried = False
 
-    async def claim(self, count: int, *, prefetches: bool) -> tuple[Message, bool]:
-        """Returns a ClaimResponse, and whether the claim was repeated. It raises CarillonError only if no retry can succeed."""
+    async def claim(self, count: int, *, prefetches: bool) -> tuple[Message, float]:
+        """Returns a ClaimResponse, and the earliest start of its leases. It raises CarillonError only if no retry can succeed."""
         request = self._unanswered = {**self._config.claim, "claimId": new_key(), "maxExecutions": min(count, 1000), "firstTry": True}
         began = time.monotonic()
         response = await self._exchange(request) if self.linger else None
@@ -58,7 +58,8 @@ class Claims:
             self._reporter.hold(_PREFETCH_HOLD if prefetches else _HOLD)
         else:
             self.stop_exchanging()
-        return response, not request["firstTry"]
+        waited = parse_duration(response["waited"]) if "waited" in response else 0
+        return response, began + waited
 
     def stop_exchanging(self) -> None:
         self.linger = 0

@@ -27,7 +27,10 @@ _MAX_CHECKPOINT_BATCH_BYTES = 512 << 10
 
 
 class Heartbeats:
-    """Calls interrupt when the server has cancelled an execution or ended its lease. Sends nothing while is_suspended returns True."""
+    """Calls interrupt when the server has cancelled an execution or ended its lease, and otherwise renewed.
+
+    Sends nothing while is_suspended returns True.
+    """
 
     def __init__(
         self,
@@ -35,6 +38,7 @@ class Heartbeats:
         worker: str,
         tasks: Tasks,
         interrupt: Callable[[Lease, Reason], None],
+        renewed: Callable[[Lease], None],
         is_suspended: Callable[[], bool],
     ) -> None:
         self.leases: set[Lease] = set()
@@ -42,6 +46,7 @@ class Heartbeats:
         self._worker = worker
         self._tasks = tasks
         self._interrupt = interrupt
+        self._renewed = renewed
         self._is_suspended = is_suspended
         self._is_failing = False
 
@@ -73,9 +78,11 @@ class Heartbeats:
                 self.leases.discard(lease)
                 self._interrupt(lease, lease.why_ended())
             else:
-                lease.renewed = max(lease.renewed, sent)
+                lease.note_renewal(sent)
                 if result.get("status") == "HEARTBEAT_STATUS_CANCEL_REQUESTED":
                     self._interrupt(lease, "cancelled")
+                else:
+                    self._renewed(lease)
         if error and not self._is_failing:
             log.warning("heartbeat failed, retrying until the server responds: %s", error)
         elif self._is_failing and not error:

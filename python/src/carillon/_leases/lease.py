@@ -19,6 +19,9 @@ from ..execution import Reason
 TIMED_OUT = "attempt timed out"
 """The server recognizes the report of a timeout by these first words."""
 
+UNSTARTED: Message = {"released": {"unstarted": True}}
+"""The outcome of a task that was never called."""
+
 _ORIGIN_LEVEL = 5
 """The server stores the type and location of an error from this level on. Some servers below it reject them."""
 _MAX_ERROR_BYTES = 4096
@@ -77,7 +80,8 @@ class Log:
 class Lease:
     """Exists from a claim until the outcome has been delivered or given up. Times are those of time.monotonic."""
 
-    def __init__(self, number: int, granted: Message) -> None:
+    def __init__(self, number: int, granted: Message, began: float = math.inf) -> None:
+        """began is the earliest time at which the server can have granted the lease."""
         now = time.monotonic()
         self.number = number
         self.id: str = granted["executionId"]
@@ -86,11 +90,17 @@ class Lease:
         self.reference = {"executionId": self.id, "leaseToken": granted["leaseToken"]}
         self.length = max(1.0, parse_duration(granted.get("leaseLength", "1s")))
         self.interval = self.length / 3
-        self.renewed = now
-        self.next_heartbeat = now + self.interval
+        self.renewed = min(began, now)
         self.timeout = parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
         self.attempt_deadline = now + self.timeout
-        self.enforces_timeout = False
+        self.enforces_timeout = self.timeout < math.inf
+        # The server ends the lease at the timeout unless a heartbeat has arrived by then. Short tasks need none.
+        self.next_heartbeat = self.renewed + min(self.interval, self.timeout / 4)
+        self.confirm_after = self.renewed + min(self.length, self.timeout) / 2
+        """From then on, no work begins without another heartbeat."""
+        self.has_timed_out = self.is_reported = self.is_settled = False
+        self.asks_for_restart = False
+        """Whether the outcome lets a task that was called start again without having failed."""
         self.at_most_once: bool = granted.get("atMostOnce", False)
         attempts_left = granted.get("maxAttempts", math.inf) - granted.get("attempt", 1) + granted.get("uncountedAttempts", 0)
         self.is_last_chance: bool = granted.get("lastChance", False) or attempts_left <= 0
@@ -126,18 +136,13 @@ class Lease:
             self._timer.cancel()
             self._timer = None
 
-    def enforce_timeout(self) -> None:
-        """Keeps the lease beyond the timeout, until the task is dead. The server must know in time, but short tasks need no heartbeat."""
-        self.enforces_timeout = self.timeout < math.inf
-        self.next_heartbeat = min(self.next_heartbeat, self.renewed + self.timeout / 4)
+    def note_renewal(self, sent: float) -> None:
+        self.renewed = max(self.renewed, sent)
+        self.confirm_after = self.renewed + self.length / 2
 
     def why_ended(self) -> Reason:
         """A lease that was renewed up to the attempt's deadline cannot have expired, so the server has seen the timeout first."""
         return "timeout" if self.renewed + self.length >= self.attempt_deadline else "lease_lost"
-
-    def unstarted(self) -> Message:
-        """Returns the outcome of a task that was never called. Servers that have no at-most-once jobs would refuse the field."""
-        return {"released": {"unstarted": True} if self.at_most_once else {}}
 
     def completion(self, outcome: Message) -> Message:
         """Returns the CompleteItem for what the task did, given why it was asked to stop."""
@@ -146,6 +151,7 @@ class Lease:
             outcome = {"released": {}}
         elif failed is not None:
             outcome = {"failed": dict(failed) if self._sends_origin else without_origin(failed)}
+        self.is_reported, self.asks_for_restart = True, "snoozed" in outcome or outcome.get("released") == {}
         lines = self.log.unsent()
         self.log = Log()
         return {**self.reference, **outcome, **({"logs": lines} if lines else {})}

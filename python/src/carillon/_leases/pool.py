@@ -12,7 +12,7 @@ from typing import Any
 from .._wire import Message
 from ..execution import Reason
 from .channel import PoolConfig
-from .lease import Lease
+from .lease import UNSTARTED, Lease
 from .runner import Runner
 from .slot import EXIT_TIMEOUT, FORCE_DELAY, Slot, State
 
@@ -60,7 +60,6 @@ class Pool(Runner):
         return len(self._recent) if self.slots() and not self._jobs_until_prefetch else 0
 
     def start(self, lease: Lease, granted: Message) -> None:
-        lease.enforce_timeout()
         max_wait = min(_MAX_WAIT, lease.timeout / 10)
         self._window = max_wait * _WINDOW_SHARE
         self._waiting[lease] = granted
@@ -126,7 +125,7 @@ class Pool(Runner):
     def _release(self, lease: Lease) -> None:
         del self._waiting[lease]
         self._recent.clear()
-        self._handle(("finish", lease.number, lease.unstarted()))
+        self._handle(("finish", lease.number, UNSTARTED))
         self._report_started()
 
     def _report_started(self) -> None:

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from .._connection import Connection
-from .._sources import origin
+from .._sources import TIMEOUT_TYPE, origin
 from .._wire import Message
 from ..errors import CarillonError, WorkerStuck
 from ..execution import Reason
@@ -23,7 +23,7 @@ from .channel import Config, StartFailed, receive
 from .claims import Claims
 from .health import Health
 from .heartbeats import Heartbeats
-from .lease import Lease, failure
+from .lease import UNSTARTED, Lease, failure
 from .lingering import Lingering
 from .parent import Parent
 from .pool import Pool
@@ -54,7 +54,7 @@ class _Manager:
         self._parent = parent
         self._tasks = tasks
         self._reporter = Reporter(connection, config.claim["worker"], tasks, self._settled)
-        self._heartbeats = Heartbeats(connection, config.claim["worker"], tasks, self._interrupt, parent.is_suspended)
+        self._heartbeats = Heartbeats(connection, config.claim["worker"], tasks, self._interrupt, self._confirmed, parent.is_suspended)
         self._claims = Claims(connection, config, self._reporter)
         self._runner: Runner = (
             Pool(config.concurrency, config.pool, self._handle, self._notify)
@@ -67,7 +67,8 @@ class _Manager:
         self._lingering = Lingering(self._runner.suspend)
         self._has_backlog = False
         self._numbers = itertools.count()
-        self._running: dict[int, Lease] = {}  # including the prefetched
+        self._running: dict[int, Lease] = {}  # including the prefetched and the unconfirmed
+        self._unconfirmed: dict[Lease, Message] = {}
         self._unreported: set[Lease] = set()
         self._stops = 0
         self._error: Exception | None = None
@@ -115,6 +116,11 @@ class _Manager:
                 self._free_slots()
             case ("lost", number) if number in self._running:
                 self._interrupt(self._running[number], self._running[number].why_ended())
+            case ("signalled", number) if number in self._running:
+                self._interrupt(self._running[number], "shutdown")
+            case ("confirm", number, granted) if number in self._running:
+                self._running[number].cancel_timer()
+                self._start(self._running[number], granted)
             case ("timeout", number):
                 self._interrupt(self._running[number], "timeout")
             case ("record" | "started" | "report" | "sentry" | "untraced" | "killed", *_):
@@ -161,6 +167,9 @@ class _Manager:
         for lease in self._stuck.check(time.monotonic()):
             self._parent.report_stuck(lease)
             self._notify()
+        for lease in self._stuck.leases:
+            if lease.has_timed_out and not lease.is_reported and lease in self._heartbeats.leases:
+                self._report(lease, failure("the task cannot be stopped", origin(TIMEOUT_TYPE)))  # It keeps its slot.
         is_blocked = self._parent.check_blocked() and bool(self._stuck.leases)
         if (self._config.concurrency if is_blocked else len(self._stuck.leases)) >= self._config.max_stuck:
             tasks = ", ".join(sorted({lease.kind for lease in self._stuck.leases}))
@@ -197,25 +206,36 @@ class _Manager:
             if not (count := self._demand()):
                 continue
             try:
-                response, was_repeated = await self._claims.claim(count, prefetches=len(self._running) + count > self._runner.slots())
+                response, began = await self._claims.claim(count, prefetches=len(self._running) + count > self._runner.slots())
             except CarillonError as error:
                 return self._fail(error)
             self._has_backlog = len(response.get("leases", ())) == count
             for granted in response.get("leases", ()):
-                self._start(granted, was_repeated)
+                self._accept(granted, began)
             if response.get("heartbeatNow"):
                 self._heartbeats.expedite()
 
-    def _start(self, granted: Message, was_repeated: bool) -> None:
-        lease = Lease(next(self._numbers), granted)
-        if was_repeated:  # The lease may date from the claim's first try.
-            lease.next_heartbeat = -math.inf
+    def _accept(self, granted: Message, began: float) -> None:
+        lease = Lease(next(self._numbers), granted, began)
         self._running[lease.number] = lease
         self._heartbeats.leases.add(lease)
-        # Durable steps check the lease themselves. time.monotonic is the same in all processes.
-        granted["received"], granted["wasRepeated"] = lease.renewed, was_repeated
-        self._runner.start(lease, granted)
+        self._start(lease, granted)
         self._free_slots()
+
+    def _start(self, lease: Lease, granted: Message) -> None:
+        """A lease that may have ended, or is about to, first waits for a heartbeat."""
+        now = time.monotonic()
+        if lease.reason or self._stops or self._error:
+            self._finish(lease, UNSTARTED)
+        elif now >= lease.confirm_after:
+            self._unconfirmed[lease], lease.next_heartbeat = granted, -math.inf
+        else:  # The worker and durable steps check the lease again. time.monotonic is the same in all processes.
+            granted["received"], granted["confirmAfter"] = now, lease.confirm_after
+            self._runner.start(lease, granted)
+
+    def _confirmed(self, lease: Lease) -> None:
+        if granted := self._unconfirmed.pop(lease, None):
+            self._start(lease, granted)
 
     def _free_slots(self) -> None:
         """A worker without a free slot makes no claim, so it cannot know that no job needs one."""
@@ -223,7 +243,9 @@ class _Manager:
 
     def _interrupt(self, lease: Lease, reason: Reason) -> None:
         if lease.number in self._running and (lease.reason is None or reason == "timeout"):
-            lease.reason = lease.reason or reason
+            lease.reason, lease.has_timed_out = lease.reason or reason, reason == "timeout"
+            if self._unconfirmed.pop(lease, None):
+                return self._finish(lease, UNSTARTED)
             self._stuck.interrupted(lease, reason, time.monotonic() + self._runner.stop_time)
             self._runner.interrupt(lease, reason)
 
@@ -233,6 +255,9 @@ class _Manager:
         self._lingering.update(lease, False)
         self._stuck.returned(lease)
         lease.cancel_timer()
+        self._report(lease, outcome)
+
+    def _report(self, lease: Lease, outcome: Message) -> None:
         self._unreported.add(lease)
         item = lease.completion(outcome)
         if lease.is_last_chance and "released" in item:  # A crash before the next exchange would make it a dead letter.
@@ -251,11 +276,15 @@ class _Manager:
         self._reporter.report(lease, item)
 
     def _settled(self, lease: Lease, state: str) -> None:
-        if state == "EXECUTION_STATE_DEAD" or (not state and lease.may_be_dead()):
+        """Is called a second time if a stuck task returns after its timeout was reported."""
+        if state == "EXECUTION_STATE_DEAD" and lease.asks_for_restart and not lease.is_settled:
+            log.warning("%s has become a dead letter, because it may not start again", lease)
+        if not lease.is_settled and (state == "EXECUTION_STATE_DEAD" or (not state and lease.may_be_dead())):
             self._parent.send("dead", lease.number, *lease.dead_letter(), bool(state))
         elif lease.failed:
             self._parent.send("not dead", lease.number)
-        self._unreported.remove(lease)
+        lease.is_settled = True
+        self._unreported.discard(lease)
         self._heartbeats.leases.discard(lease)
         self._notify()
 
@@ -264,6 +293,8 @@ class _Manager:
             return len(self._running) - len(self._stuck.leases)
 
         self._claims.stop_exchanging()
+        for lease in list(self._unconfirmed):
+            self._interrupt(lease, "shutdown")
         self._runner.drain()
         self._free_slots()
         recovery = self._tasks.start(self._release_interrupted_claim())
@@ -288,8 +319,7 @@ class _Manager:
 
     async def _release_interrupted_claim(self) -> None:
         for granted in await self._claims.recover():
-            lease = Lease(next(self._numbers), granted)
-            self._finish(lease, lease.unstarted())
+            self._finish(Lease(next(self._numbers), granted), UNSTARTED)
 
     async def _wait_until(self, condition: Callable[[], object], timeout: float | None = None) -> None:
         if condition():

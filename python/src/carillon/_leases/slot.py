@@ -14,7 +14,7 @@ from .. import _sources
 from .._wire import Message
 from ..execution import Reason
 from .channel import PoolConfig, StartFailed
-from .lease import Lease, failure
+from .lease import UNSTARTED, Lease, failure
 from .task_process import TaskProcess
 
 log = logging.getLogger("carillon.worker")
@@ -91,6 +91,8 @@ class Slot:
             self._retire()
         elif self.state is State.STARTING:
             self.kill()
+        elif self.state is State.BUSY:
+            self._process.control("stopping")
 
     def kill(self) -> None:
         if self.state is not State.ABSENT:
@@ -115,7 +117,7 @@ class Slot:
 
     def _outcome_of_death(self, ending: str) -> Message:
         if self._process.has_unread_input and not self.lease.reason:  # It died before the task began.
-            return self.lease.unstarted()
+            return UNSTARTED
         error = f"the task's process was killed ({self.lease.reason})" if self.lease.reason else f"the task's process {ending}"
         text = f"{self.lease} failed: {error}\n{self._process.stack}".strip()
         log.warning("%s", text)

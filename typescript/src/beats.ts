@@ -1,3 +1,4 @@
+import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Interrupted } from "./attempt-errors.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import type { ExecutionDelivery } from "./execution.js";
@@ -18,12 +19,19 @@ const afterSilence = (e: ExecutionDelivery) => Math.max(interval(e) / 10, 1000);
 /** A third of the lease: two beats may be lost. */
 export const interval = (e: ExecutionDelivery) => e.leaseMs / 3;
 
+/** What the responses to heartbeats mean for a run. */
+interface Listener {
+  interrupt: (e: ExecutionDelivery, reason: Interrupted) => void;
+  /** The lease no longer waits for a heartbeat, because it has been renewed or the lease thread has given it back. */
+  resolved: (e: ExecutionDelivery) => void;
+}
+
 /** Keeps leases alive: one timer for all, and one call for those that are due at about the same time. */
 export class Beats {
   readonly #worker: WorkerSetup;
   /** Ends calls that are under way. */
   readonly #work: AbortSignal;
-  readonly #interrupt: (e: ExecutionDelivery, reason: Interrupted) => void;
+  readonly #listener: Listener;
   /** When the next beat of each is due, on the clock of performance.now. */
   readonly #next = new Map<ExecutionDelivery, number>();
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -36,32 +44,37 @@ export class Beats {
   #unflushed: ExecutionDelivery[] = [];
   #flushed: Promise<CarillonError | undefined> = Promise.resolve(undefined);
 
-  constructor(worker: WorkerSetup, work: AbortSignal, interrupt: (e: ExecutionDelivery, reason: Interrupted) => void) {
-    this.#interrupt = interrupt;
+  constructor(worker: WorkerSetup, work: AbortSignal, listener: Listener) {
+    this.#listener = listener;
     this.#worker = worker;
     this.#work = work;
     work.addEventListener("abort", () => clearTimeout(this.#timer));
   }
 
-  add(e: ExecutionDelivery): void {
-    const at = performance.now() + interval(e) - e.guard.ageMs;
+  /** Takes the earliest time at which the server can have granted the lease. */
+  add(e: ExecutionDelivery, grantedAt: number): void {
+    // The server ends the lease at the timeout unless a heartbeat has arrived by then. Short attempts need none.
+    const timeoutMs = e.lease.attemptTimeout ? durationMs(e.lease.attemptTimeout) : Infinity;
+    const at = grantedAt + Math.min(interval(e), timeoutMs / 4);
+    e.confirmAfter = grantedAt + Math.min(e.leaseMs, timeoutMs) / 2;
     this.#next.set(e, at);
     this.#arm(at);
   }
 
-  remove(e: ExecutionDelivery): void {
-    this.#next.delete(e);
+  /** Stops renewing a lease, and reports whether it was being renewed. */
+  remove(e: ExecutionDelivery): boolean {
     this.#silent.delete(e);
+    return this.#next.delete(e);
   }
 
-  /** Makes the beats of some that it holds due now, or of all. */
-  hurry(executions = [...this.#next.keys()]): void {
-    executions.forEach((e) => this.#next.set(e, performance.now()));
+  /** Makes all heartbeats due now. */
+  hurry(): void {
+    this.#next.forEach((_, e) => this.#next.set(e, performance.now()));
     this.#arm();
   }
 
   /** Makes the next beat of an execution due at a time, unless it is due earlier or its lease is over. */
-  expedite(e: ExecutionDelivery, at: number): void {
+  #expedite(e: ExecutionDelivery, at: number): void {
     if (at < (this.#next.get(e) ?? -Infinity)) {
       this.#next.set(e, at);
       this.#arm(at);
@@ -77,7 +90,7 @@ export class Beats {
     if (this.#progress <= now) {
       this.#progress = now + progressMs;
     }
-    this.expedite(e, this.#progress);
+    this.#expedite(e, this.#progress);
   }
 
   /** Sends the last progress of an attempt, together with that of others that end before the previous batch does. */
@@ -85,7 +98,7 @@ export class Beats {
     if (this.#unflushed.length === 0 || this.#unflushed.length === maxFlushes) {
       const batch: ExecutionDelivery[] = (this.#unflushed = []);
       this.#flushed = this.#flushed.then(async () => {
-        for (let busy; (busy = batch.find((one) => one.carrying)); ) {
+        for (let busy; (busy = batch.find((one) => one.carrying));) {
           await busy.carrying;
         }
         const unsent = batch.splice(0).filter((one) => one.news !== undefined);
@@ -112,6 +125,7 @@ export class Beats {
     for (const [e, at] of this.#next) {
       if (e.guard.isSettled) {
         this.remove(e);
+        this.#listener.resolved(e);
       } else if (at - now <= interval(e) / 8 && due.length < maxBeats) {
         // A little early, to go along with others.
         due.push(e);
@@ -150,7 +164,7 @@ export class Beats {
       executionId: e.id,
       leaseToken: e.token,
       progress: news[i],
-      workerEnforcesTimeout: e.enforcesTimeout,
+      workerEnforcesTimeout: e.timeoutAt !== undefined,
     }));
     const timeoutMs = Math.min(...executions.map(interval)) * (7 / 8);
     const sentAt = performance.now();
@@ -207,15 +221,17 @@ export class Beats {
     }
     if (result.status === HeartbeatStatus.LOST) {
       this.remove(e);
-      this.#interrupt(e, new Interrupted("lost"));
+      this.#listener.interrupt(e, new Interrupted("lost"));
       return;
     }
-    e.renewedAt = Math.max(e.renewedAt, sentAt);
+    e.confirmAfter = Math.max(e.confirmAfter, sentAt + e.leaseMs / 2);
     if (e.news === news) {
       e.news = undefined;
     }
     if (result.status === HeartbeatStatus.CANCEL_REQUESTED) {
-      this.#interrupt(e, new Interrupted("cancelled"));
+      this.#listener.interrupt(e, new Interrupted("cancelled"));
+    } else {
+      this.#listener.resolved(e);
     }
   }
 }

@@ -1,3 +1,4 @@
+import { durationMs } from "@bufbuild/protobuf/wkt";
 import type { ContextValues } from "@connectrpc/connect";
 import type { Beats } from "./beats.js";
 import { isFinal } from "./errors.js";
@@ -25,7 +26,8 @@ export interface Slots {
   taken(): number;
   /** Sets the one function that is called when a slot becomes free, and when the run is told to stop. */
   onFreed(listener: () => void): void;
-  accept(lease: Lease, claimSentAt: number): ExecutionDelivery;
+  /** Takes the earliest time at which the server can have granted the lease. */
+  accept(lease: Lease, grantedAt: number): ExecutionDelivery;
   /** Starts as many of the executions as have a free slot, and keeps the others for later. */
   enqueue(claimed: ExecutionDelivery[]): Promise<void>;
   /** Gives back an execution without starting it. */
@@ -74,7 +76,7 @@ export class Claims {
   async run(stop: AbortSignal): Promise<void> {
     const waitMs = Math.min(this.#worker.config.waitMs, proxySafeWaitMs);
     let claim: { id: string; n: number; sentAt: number } | undefined;
-    for (let failures = 0; ; ) {
+    for (let failures = 0; ;) {
       this.#progress.expectWithin(Infinity);
       const free = await this.#capacity(stop);
       if (stop.aborted) {
@@ -92,22 +94,17 @@ export class Claims {
         }
         if (answer === undefined) {
           this.#exchanger.follow(false);
-          const context = this.#claimContext().set(retryingKey, (failed, isFailover) => {
-            repeated = true;
-            this.#sayUnanswered(failed, isFailover);
-          });
+          const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
           answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, context);
         }
         this.#exchanger.follow(answer.suggestExchange);
         this.#sayAnswered();
-        const { sentAt } = claim;
+        const grantedAt = Math.min(claim.sentAt + (answer.waited ? durationMs(answer.waited) : 0), performance.now());
         claim = undefined;
         failures = 0;
-        const claimed = answer.leases.map((lease) => this.#slots.accept(lease, sentAt));
+        const claimed = answer.leases.map((lease) => this.#slots.accept(lease, grantedAt));
         if (answer.heartbeatNow) {
           this.#beats.hurry();
-        } else if (repeated) {
-          this.#beats.hurry(claimed); // Their leases may be as old as the first try.
         }
         this.#prefetch.observe(answer.leases);
         await this.#slots.enqueue(this.#releaseLastChances(claimed));
@@ -185,7 +182,7 @@ export class Claims {
     try {
       const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
       const { leases } = await this.#worker.claim(claim.id, false, claim.n, 0, AbortSignal.timeout(reclaimMs), context);
-      leases.forEach((lease) => this.#slots.release(this.#slots.accept(lease, -Infinity)));
+      leases.forEach((lease) => this.#slots.release(this.#slots.accept(lease, performance.now())));
     } catch (error) {
       this.#worker.config.logger.warn("last claim not settled", { error });
     }

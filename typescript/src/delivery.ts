@@ -47,10 +47,6 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   carrying: Promise<unknown> | undefined;
   /** When the last such heartbeat was sent, on the clock of performance.now. */
   lastCarried = 0;
-  /** Is set by `Execution.enforceTimeout`. */
-  enforcesTimeout = false;
-  /** Requests a heartbeat by a time on the clock of performance.now. */
-  beatBy: (at: number) => void = () => {};
   guard: GuardedLease = unguarded;
   /** The worker's logger. */
   logger: Pick<Console, "warn"> = console;
@@ -58,6 +54,10 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   runEnded: AbortSignal | undefined;
   /** Runs out at the attempt timeout. */
   timeout: Countdown | undefined;
+  /** Whether that has happened, even if the handler had been interrupted for another reason. */
+  hasTimedOut = false;
+  /** Is false while an isolated handler waits for its child, and so has not been called. */
+  hasReachedChild: boolean | undefined;
   /** Whether the handler runs in a child that is killed if it does not end. */
   isKillable = false;
   /** Tells the health probe why no child can be started for a handler, or that one has been. */
@@ -85,8 +85,8 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   failedStep: string | undefined;
   /** How many of the earlier attempts do not count towards the limit. */
   uncountedAttempts: number;
-  /** When the latest claim or heartbeat that the server accepted was sent, on the clock of performance.now. */
-  renewedAt = 0;
+  /** When half of the lease may have passed, on the clock of performance.now. From then on, no work begins without a heartbeat. */
+  confirmAfter = 0;
 
   constructor(execution: E, lease: Lease, log: AttemptLog) {
     this.execution = execution;
@@ -104,6 +104,10 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   get logFields(): { execution: string; attempt: number; job: string; task: string } {
     const { headers, step } = this.execution;
     return { execution: this.id, attempt: this.attempt, job: this.lease.jobId, task: headers.handler || (step ?? "") };
+  }
+
+  get needsConfirmation(): boolean {
+    return performance.now() >= this.confirmAfter;
   }
 
   get isSuspended(): boolean {

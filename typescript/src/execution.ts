@@ -192,7 +192,12 @@ export class Execution {
   start<Args, Result>(name: string, kind: Kind<Args, Result>, args: Args, options?: ChildOptions): Promise<Child<Result>>;
   start<Result>(name: string, kind: Kind<void, Result>): Promise<Child<Result>>;
   start(name: string, job: PlainJob): Promise<Child>;
-  start(name: string, what: Kind<unknown, unknown> | Kind<void, unknown> | PlainJob, args?: unknown, options?: ChildOptions): Promise<Child> {
+  start(
+    name: string,
+    what: Kind<unknown, unknown> | Kind<void, unknown> | PlainJob,
+    args?: unknown,
+    options?: ChildOptions,
+  ): Promise<Child> {
     return durable(this, (journal) =>
       "job" in what
         ? journal.start(
@@ -249,24 +254,6 @@ export class Execution {
     }
     this[deliveryKey].news = bytes;
     this[deliveryKey].hasNews();
-  }
-
-  /**
-   * Declares that the handler is certain to end after its attempt timeout, for example because it kills a process. The attempt then
-   * lasts until the handler has ended, so its error is stored and no retry runs beside it. Otherwise the server ends the attempt at
-   * the timeout, which also protects against a handler that hangs.
-   *
-   * Call it when the handler starts. It has no effect without an attempt timeout, or on a cluster below state machine level 3.
-   */
-  enforceTimeout(): void {
-    const delivery = this[deliveryKey];
-    if (delivery.timeoutAt !== undefined) {
-      delivery.enforcesTimeout = true;
-      delivery.guard.enforceTimeout();
-      // The server must know before the timeout, but short attempts need no heartbeat.
-      const now = performance.now();
-      delivery.beatBy(now + (delivery.timeoutAt - now) / 4);
-    }
   }
 }
 

@@ -52,7 +52,7 @@ export function timedOut(e: Delivery, error: unknown): CompleteItem {
   return item(e, { case: "failed", value: { ...originOf(error), error: message, errorType: "TimedOut" } });
 }
 
-/** Reports whether an item is the report of a timeout. The server has usually ended such an attempt already, and rejects the report. */
+/** Reports whether an item is the report of a timeout. The server rejects it if the attempt has ended, which needs no warning. */
 export function reportsTimeout({ outcome }: CompleteItem): boolean {
   return outcome.case === "failed" && outcome.value.error.startsWith(timeoutPrefix);
 }
@@ -62,7 +62,13 @@ export function abandoned(e: Delivery, reason: Error): CompleteItem {
   return item(e, { case: "failed", value: { error: reason.message, errorType: reason instanceof TimedOut ? "TimedOut" : "Interrupted" } });
 }
 
-/** Gives a lease back. An at-most-once execution is delivered again only if it is unstarted, meaning that no handler was called. */
+/** The end of an attempt whose handler is stuck after its timeout. */
+export function stuck({ executionId, leaseToken }: { executionId: string; leaseToken: string }): CompleteItem {
+  const value = { error: `${timeoutPrefix}: the handler cannot be stopped`, errorType: "TimedOut" };
+  return create(CompleteItemSchema, { executionId, leaseToken, outcome: { case: "failed", value } });
+}
+
+/** Gives a lease back. A job that may start only once is delivered again only if it is unstarted, meaning that no handler was called. */
 export function released(lease: { executionId: string; leaseToken: string }, unstarted: boolean): CompleteItem {
   const { executionId, leaseToken } = lease;
   return create(CompleteItemSchema, { executionId, leaseToken, outcome: { case: "released", value: { unstarted } } });
@@ -93,8 +99,7 @@ function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
   if (snooze) {
     // The server takes no instant up to 1970: those have no delay, and are at once.
     const until = snooze.until instanceof Date && snooze.until.getTime() <= 0 ? 0 : snooze.until;
-    const value =
-      until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.max(0, until)) };
+    const value = until instanceof Date ? { until: timestampFromMs(until.getTime()) } : { delay: durationFromMs(Math.max(0, until)) };
     return item(e, { case: "snoozed", value });
   }
   const members = isRecordedFailure(error) ? membersOf(error) : [];
@@ -103,7 +108,7 @@ function read(e: Delivery, error: unknown, stopping: boolean): CompleteItem {
     return item(e, { case: "failed", value: { error: text, ...originOf(error), nonRetryable: true, failedStep: e.failedStep } });
   }
   if (stopping || said.some((one) => one instanceof Release)) {
-    return item(e, { case: "released", value: {} });
+    return item(e, { case: "released", value: { unstarted: e.hasReachedChild === false } });
   }
   const after = said.find((one) => one instanceof RetryAfter);
   const retryAfter = after && durationFromMs(Math.max(0, Math.min(after.delayMs, weekMs)));
@@ -160,7 +165,10 @@ export function causes(error: unknown): unknown[] {
 /** Returns an error's stack trace. That of an AggregateError, as from `Promise.any`, says little without those of its first members. */
 export function traceOf(error: unknown): string {
   const all = [error, ...(error instanceof AggregateError ? (error.errors as unknown[]).slice(0, 10) : [])];
-  return all.map((one) => (one as { stack?: unknown } | null)?.stack).filter((stack) => typeof stack === "string").join("\nincluding: ");
+  return all
+    .map((one) => (one as { stack?: unknown } | null)?.stack)
+    .filter((stack) => typeof stack === "string")
+    .join("\nincluding: ");
 }
 
 /** Returns the stack traces of an error and its causes. */

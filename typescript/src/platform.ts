@@ -49,7 +49,8 @@ export interface GuardedLease {
   start(): boolean;
   /** The call of the handler has returned, usually with a promise. */
   yielded(): void;
-  enforceTimeout(): void;
+  /** The handler runs in a child, which the worker kills after the timeout once its event loop is free. */
+  markKillable(): void;
   finished(item: CompleteItem, progress: Uint8Array | undefined): void;
   settled(): void;
 }
@@ -60,7 +61,7 @@ export const unguarded: GuardedLease = {
   isSettled: false,
   start: () => true,
   yielded() {},
-  enforceTimeout() {},
+  markKillable() {},
   finished() {},
   settled() {},
 };

@@ -5,9 +5,9 @@ import type { DeadLetters } from "./dead-letters.js";
 import { CarillonError, Code, isFinal, isRefused, isTooLarge, mayRepeat } from "./errors.js";
 import { Exchanger, settleAll, type Completion } from "./exchange.js";
 import type { ExecutionDelivery } from "./execution.js";
-import type { ExecutionState } from "./gen/carillon/v1/execution_pb.js";
+import { ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { CompleteItem } from "./gen/carillon/v1/worker_service_pb.js";
-import { abandoned, refused, reportsTimeout } from "./outcome.js";
+import { abandoned, refused, reportsTimeout, stuck } from "./outcome.js";
 import { brief } from "./result.js";
 import { homeKey } from "./spread.js";
 import { backoff, sleep } from "./time.js";
@@ -66,9 +66,19 @@ export class Reports {
     } else if (item === undefined && logs.length > 0) {
       await this.#settle(e, { ...abandoned(e, e.control.signal.reason as Interrupted), logs });
     }
+    if (accepted?.state === ExecutionState.DEAD && accepted.item.outcome.case !== "failed") {
+      this.#worker.config.logger.warn("the job has become a dead letter, because it may not start again", e.logFields);
+    }
     this.#deadLetters.ended(e, accepted?.item ?? item, accepted?.state);
     e.guard.settled();
     this.#beats.remove(e);
+  }
+
+  /** Reports the timeout of a stuck handler, so that its job can be retried, unless the lease has already ended. */
+  async giveUp(e: ExecutionDelivery): Promise<void> {
+    if (this.#beats.remove(e)) {
+      await this.#settle(e, stuck(e.lease));
+    }
   }
 
   /**

@@ -19,6 +19,7 @@ import type { Platform } from "./platform.js";
 import { Reports } from "./reports.js";
 import { ResultWaits } from "./result-waits.js";
 import { withSentryScopes } from "./sentry.js";
+import { Shutdown } from "./shutdown.js";
 import { HandlersStuck, StuckHandlers } from "./stuck.js";
 import { Countdown } from "./timeout.js";
 import { continueTrace } from "./trace.js";
@@ -52,7 +53,8 @@ export class Run {
   readonly #unsettled = new Set<Promise<void>>();
   /** Called when a handler has ended, and when the run is told to stop. */
   #freed: () => void = () => {};
-  #shutdown = false;
+  #shutdown: Shutdown | undefined;
+  #isGraceOver = false;
   /** The error that has ended the claims, and the reason why the latest child for an isolated handler could not start. */
   #fatal: string | undefined;
   #startProblem: string | undefined;
@@ -68,12 +70,17 @@ export class Run {
     this.#stuck = new StuckHandlers(config, (e, reason) => {
       e.failure = { error: reason, interruption: e.control.signal.reason as Interrupted };
       this.#deadLetters.ended(e);
+      this.#giveUpIfOverdue(e);
       if (this.#stuck.reachedLimit) {
         this.#stopping.abort();
       }
       this.#freed();
     });
-    this.#beats = new Beats(worker, this.#work.signal, (e, reason) => this.#interrupt(e, reason));
+    this.#beats = new Beats(worker, this.#work.signal, {
+      interrupt: (e, reason) => this.#interrupt(e, reason),
+      // A loop that is in progress may have passed the execution.
+      resolved: (e) => this.#waiting.has(e) && void Promise.resolve(this.#starting).then(() => this.#fillSlots()),
+    });
     this.#journals = {
       sender: new JournalSender(worker.carillon, this.#work.signal),
       beats: this.#beats,
@@ -87,7 +94,7 @@ export class Run {
     const slots: Slots = {
       taken: () => this.#handling.size + this.#waiting.size,
       onFreed: (listener) => (this.#freed = listener),
-      accept: (lease, claimSentAt) => this.#accept(lease, claimSentAt),
+      accept: (lease, grantedAt) => this.#accept(lease, grantedAt),
       enqueue: (claimed) => {
         claimed.forEach((e) => this.#waiting.add(e));
         return this.#fillSlots();
@@ -100,7 +107,9 @@ export class Run {
   }
 
   async run(stop: AbortSignal, hurry?: AbortSignal): Promise<void> {
+    const shutdown = (this.#shutdown = new Shutdown(stop));
     const wake = () => {
+      shutdown.begin();
       this.#stopping.abort();
       this.#freed();
     };
@@ -143,7 +152,7 @@ export class Run {
     return this.#startProblem ?? this.#platform.problem?.() ?? (this.#claims.isStuck() ? "the claim loop is stuck" : undefined);
   }
 
-  #accept(lease: Lease, claimSentAt: number): ExecutionDelivery {
+  #accept(lease: Lease, grantedAt: number): ExecutionDelivery {
     const e = new Execution(lease)[deliveryKey];
     e.guard = this.#platform.adopt(lease);
     e.logger = this.#worker.config.logger;
@@ -151,28 +160,33 @@ export class Run {
     e.reportStart = this.#reportStart;
     e.listItems = (step, pageToken) =>
       serviceOf(this.#worker.carillon, "steps").listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
-    e.renewedAt = claimSentAt;
     e.lingerMs = this.#worker.config.lingerMs;
     e.scope = this.#platform.durable?.newScope(e.logger);
     e.newJournal = () => new Journal(e, new ServerStore(e, this.#journals), this.#platform.durable);
-    this.#beats.add(e);
+    this.#beats.add(e, grantedAt);
     e.hasNews = () => this.#beats.soon(e);
-    e.beatBy = (at) => this.#beats.expedite(e, at);
     if (this.#worker.config.captureLogs) {
       e.log.onLines = () => this.#logs.enqueue(e);
     }
     return e;
   }
 
-  /** Starts waiting executions in order, until none is left or no slot is free. */
+  /** Starts waiting executions in order, until none is left or no slot is free. An old lease waits for its heartbeat, which is due. */
   #fillSlots(): Promise<void> {
     return (this.#starting ??= Promise.resolve().then(async () => {
       for (const e of this.#waiting) {
         if (this.#handling.size >= this.#worker.config.concurrency) {
           break;
         }
+        if (e.needsConfirmation && !e.guard.isSettled) {
+          continue;
+        }
         this.#start(e);
         await this.#platform.pause();
+        while (this.#shutdown?.polling) {
+          await this.#shutdown.polling; // The next handler might block the event loop before that failure is reported.
+          await this.#platform.pause();
+        }
       }
       this.#starting = undefined;
     }));
@@ -201,8 +215,28 @@ export class Run {
       this.#stuck.interrupted(e, reason);
     }
     e.control.abort(reason);
+    e.hasTimedOut ||= reason instanceof TimedOut;
+    this.#giveUpIfOverdue(e);
     if (this.#waiting.has(e)) {
       this.#start(e);
+    }
+  }
+
+  /** A lease is held beyond the timeout, so that no retry runs beside the handler, but only until that is stuck. */
+  #giveUpIfOverdue(e: ExecutionDelivery): void {
+    if (e.hasTimedOut && this.#stuck.has(e)) {
+      this.#track(this.#reports.giveUp(e));
+    }
+  }
+
+  /** Interrupts an attempt if the worker's own stop signal has caused an error. */
+  async #noticeStopSignal(e: ExecutionDelivery, error: unknown): Promise<void> {
+    if (!e.control.signal.aborted && !e.isSuspended && (await this.#shutdown?.explains(error)) && !e.control.signal.aborted) {
+      this.#worker.config.logger.info("the attempt is interrupted, because it failed at the worker's stop signal", {
+        ...e.logFields,
+        error,
+      });
+      this.#interrupt(e, new Interrupted("shutdown"));
     }
   }
 
@@ -235,6 +269,7 @@ export class Run {
       item = succeeded(e, await withDurableOutcome(e, () => continueTrace(e.lease.headers, call)));
       e.failure = signal.aborted ? { error: signal.reason, interruption: signal.reason as Interrupted } : undefined;
     } catch (error) {
+      await this.#noticeStopSignal(e, error);
       e.failure = { error, interruption: signal.reason as Interrupted | undefined };
       const why = e.failure.interruption?.why;
       const isTimeout = signal.reason instanceof TimedOut;
@@ -255,7 +290,7 @@ export class Run {
     let over = () => {};
     const graceOver = new Promise<void>((resolve) => (over = resolve));
     const interrupt = () => {
-      this.#shutdown = true;
+      this.#isGraceOver = true;
       this.#handling.forEach((e) => this.#interrupt(e, new Interrupted("shutdown")));
       this.#freed();
       over();
@@ -265,7 +300,7 @@ export class Run {
     if (hurry?.aborted) {
       interrupt();
     }
-    const leavesStuck = () => this.#stuck.reachedLimit || (this.#shutdown && this.#worker.config.maxStuck > 0);
+    const leavesStuck = () => this.#stuck.reachedLimit || (this.#isGraceOver && this.#worker.config.maxStuck > 0);
     while (this.#handling.size > (leavesStuck() ? this.#stuck.count : 0)) {
       await new Promise<void>((resolve) => (this.#freed = resolve));
     }

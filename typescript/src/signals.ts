@@ -1,6 +1,5 @@
 /** The signals that stop a worker, for Node.js. */
-
-export const stopSignals: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP"];
+import { stopsBySignal, stopSignals } from "./shutdown.js";
 
 /** Signals this close together count as one. A process gets two if a terminal signals its group, and a parent such as npm forwards that. */
 const repeatMs = 200;
@@ -9,6 +8,7 @@ const repeatMs = 200;
 export function watchSignals(): { stop: AbortSignal; hurry: AbortSignal; close(): void } {
   const stop = new AbortController();
   const hurry = new AbortController();
+  stopsBySignal.add(stop.signal);
   let ignoring: Promise<void> | undefined;
   const signalled = () => {
     if (!stop.signal.aborted) {

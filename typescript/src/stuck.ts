@@ -1,5 +1,6 @@
 import { TimedOut, type Interrupted } from "./attempt-errors.js";
 import type { Delivery } from "./delivery.js";
+import type { ExecutionDelivery } from "./execution.js";
 import type { BlockingLimits, Logger } from "./platform.js";
 
 /** By default, a handler is stuck this long after its timeout, and this long after a cancellation or a lost lease. */
@@ -16,12 +17,12 @@ export class HandlersStuck extends Error {
 /** Finds the handlers that keep running long after their signal was aborted. */
 export class StuckHandlers {
   readonly #config: BlockingLimits & { logger: Logger };
-  readonly #onStuck: (e: Delivery, reason: Interrupted) => void;
+  readonly #onStuck: (e: ExecutionDelivery, reason: Interrupted) => void;
   readonly #timers = new Map<Delivery, { at: number; timer: ReturnType<typeof setTimeout> }>();
   readonly #stuck = new Set<Delivery>();
   #reachedLimit = false;
 
-  constructor(config: BlockingLimits & { logger: Logger }, onStuck: (e: Delivery, reason: Interrupted) => void) {
+  constructor(config: BlockingLimits & { logger: Logger }, onStuck: (e: ExecutionDelivery, reason: Interrupted) => void) {
     this.#config = config;
     this.#onStuck = onStuck;
   }
@@ -30,18 +31,23 @@ export class StuckHandlers {
     return this.#stuck.size;
   }
 
+  has(e: Delivery): boolean {
+    return this.#stuck.has(e);
+  }
+
   /** Whether `maxStuck` handlers have ever been stuck at once. */
   get reachedLimit(): boolean {
     return this.#reachedLimit;
   }
 
   /** Starts the clock for a running handler. Of several interruptions, the one with the earliest deadline counts. */
-  interrupted(e: Delivery, reason: Interrupted): void {
+  interrupted(e: ExecutionDelivery, reason: Interrupted): void {
     // An ordinary shutdown is bounded by whoever requested it, but nobody watches the one that stuck handlers cause.
     if (reason.why === "shutdown" && !this.#reachedLimit) {
       return;
     }
-    const ms = this.#config.stuckAfterMs ?? (reason instanceof TimedOut || reason.why === "shutdown" ? stuckAfterTimeoutMs : stuckAfterLossMs);
+    const ms =
+      this.#config.stuckAfterMs ?? (reason instanceof TimedOut || reason.why === "shutdown" ? stuckAfterTimeoutMs : stuckAfterLossMs);
     const at = performance.now() + ms;
     const earlier = this.#timers.get(e);
     if (!this.#stuck.has(e) && at < (earlier?.at ?? Infinity)) {
@@ -56,7 +62,7 @@ export class StuckHandlers {
     this.#stuck.delete(e);
   }
 
-  #declare(e: Delivery, reason: Interrupted): void {
+  #declare(e: ExecutionDelivery, reason: Interrupted): void {
     if (e.isKillable) {
       this.#timers.get(e)!.timer = setTimeout(() => this.#declare(e, reason), 1000);
       return;

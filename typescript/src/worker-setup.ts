@@ -60,8 +60,8 @@ export interface WorkerConfig {
    */
   maxBlockedMs?: number;
   /**
-   * How long a handler may run on before it is logged as stuck, 1 ms to 24 days. Default: 10 s after its attempt timeout, and
-   * 5 minutes after a cancellation or a lost lease.
+   * How long a handler may run on before it is logged as stuck, 1 ms to 24 days. The retry of an attempt that has timed out waits no
+   * longer than this. Default: 10 s after its attempt timeout, and 5 minutes after a cancellation or a lost lease.
    */
   stuckAfterMs?: number;
   /** The number of stuck handlers at which the worker stops with an error, or -1 for never. Default, and at most: the concurrency. */

@@ -15,13 +15,10 @@ const lease = (executionId: string, ms: number) => ({ executionId, leaseToken: "
 const complete: Methods["complete"] = ({ items }) => ({ results: items.map(() => ({})) });
 const untilAborted = (signal: AbortSignal) => new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve()));
 
-/** Answers claims in turn with these leases or errors; those that follow wait for work. */
-function claims(...answers: (ReturnType<typeof lease>[] | ConnectError)[]): Methods["claim"] {
+/** Answers claims in turn with these leases; those that follow wait for work. */
+function claims(...answers: ReturnType<typeof lease>[][]): Methods["claim"] {
   return async ({ firstTry }, { signal }) => {
     const answer = answers.shift();
-    if (answer instanceof ConnectError) {
-      throw answer;
-    }
     if (answer === undefined && firstTry) {
       await untilAborted(signal);
     }
@@ -82,26 +79,47 @@ test("the last progress is repeated until it is answered, and the attempt's end 
   }
 });
 
-test("the leases of a repeated claim are extended at once, and no others", async (t) => {
-  for (const [by, code] of [["the transport", Code.Unavailable], ["the worker", Code.AlreadyExists]] as const) {
-    await t.test(`repeated by ${by}`, async (t) => {
-      const beaten: string[] = [];
-      const methods: Partial<Methods> = {
-        claim: claims([lease("before", hourMs)], new ConnectError("no", code), [lease("repeated", hourMs)], [lease("after", hourMs)]),
-        heartbeat: ({ items }) => {
-          beaten.push(...items.map((item) => item.executionId));
-          return { results: items.map(() => ({})) };
-        },
-      };
-      await workUntil(t, methods, (_, signal) => untilAborted(signal), () => beaten.length > 0, "a heartbeat has come");
-      assert.deepEqual(beaten, ["repeated"]);
-    });
-  }
-});
+/** Responds to the first claim after 2 s, with a lease of 3 s that was granted after `waitedMs`. */
+function slowClaim(waitedMs: number): Methods["claim"] {
+  let calls = 0;
+  return async (request, context) => {
+    if (++calls > 1) {
+      return claims()(request, context);
+    }
+    await new Promise((resolve) => setTimeout(resolve, 2000));
+    return { leases: [lease("e", 3000)], waited: durationFromMs(waitedMs) };
+  };
+}
+
+for (const [name, waitedMs, status, expected] of [
+  ["a long poll that has waited needs no heartbeat", 2000, HeartbeatStatus.OK, ["handler", "succeeded"]],
+  ["a lease that has aged on its way is confirmed first", 0, HeartbeatStatus.OK, ["heartbeat", "handler", "succeeded"]],
+  ["a lease that has ended on its way starts no handler", 0, HeartbeatStatus.LOST, ["heartbeat", "released"]],
+] as const) {
+  test(name, async (t) => {
+    const events: string[] = [];
+    const methods: Partial<Methods> = {
+      claim: slowClaim(waitedMs),
+      heartbeat: () => (events.push("heartbeat"), { results: [{ status }] }),
+      complete: ({ items }) => (events.push(items[0]!.outcome.case!), { results: [{}] }),
+    };
+    await workUntil(
+      t,
+      methods,
+      () => void events.push("handler"),
+      () => events.length >= expected.length,
+      "the attempt has ended",
+    );
+    assert.deepEqual(events, expected);
+  });
+}
 
 test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the other leases all the same", async (t) => {
   const leases = Array.from({ length: 150 }, (_, i) => lease(`e${i}`, hourMs));
-  for (const [name, again] of [["saved once", false], ["saved again and again", true]] as const) {
+  for (const [name, again] of [
+    ["saved once", false],
+    ["saved again and again", true],
+  ] as const) {
     await t.test(name, async (t) => {
       const running: Execution[] = [];
       const save = (e: Execution) => e.setProgress(new Uint8Array(16 << 10));
@@ -122,7 +140,10 @@ test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the o
       };
       await workUntil(t, { claim: claims(leases), heartbeat }, handler, () => saved.size === leases.length, "all progress has come");
       assert.deepEqual(calls[0], { items: leases.length, bytes: 1 << 20 });
-      assert.ok(calls.every(({ bytes }) => bytes <= 1 << 20), JSON.stringify(calls));
+      assert.ok(
+        calls.every(({ bytes }) => bytes <= 1 << 20),
+        JSON.stringify(calls),
+      );
     });
   }
 });
@@ -130,11 +151,16 @@ test("a heartbeat carries at most 1 MiB of progress, in turns, and extends the o
 test("a beat without an answer is soon followed by another", async (t) => {
   let beats = 0;
   const methods: Partial<Methods> = {
-    // The leases of a repeated claim are extended at once.
-    claim: claims(new ConnectError("lost", Code.Unavailable), [lease("e", 45_000)]),
+    claim: claims([lease("e", 21_000)]), // The regular heartbeats are 7 s apart.
     heartbeat: () => ({ results: [++beats === 1 ? { error: { code: "unavailable" } } : {}] }),
   };
-  await workUntil(t, methods, (_, signal) => untilAborted(signal), () => beats === 2, "a second beat");
+  await workUntil(
+    t,
+    methods,
+    (_, signal) => untilAborted(signal),
+    () => beats === 2,
+    "a second beat",
+  );
 });
 
 for (const outcome of ["succeeded", "failed"]) {
@@ -153,6 +179,9 @@ for (const outcome of ["succeeded", "failed"]) {
       if (outcome === "failed") throw new Error(outcome);
     };
     await workUntil(t, { claim: claims([lease("e", hourMs)]), complete: limited }, handler, () => sent.length >= 2, "it is sent again");
-    assert.deepEqual(sent, [[outcome, true], [outcome, false]]);
+    assert.deepEqual(sent, [
+      [outcome, true],
+      [outcome, false],
+    ]);
   });
 }

@@ -1,7 +1,9 @@
 // The TypeScript SDK's program for the scenarios in integration/sdk, where process_test.go describes its interface.
+import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { connect, Kind, NonRetryable, ResultTruncated, route, TimedOut, work } from "@carillon-scheduler/client/node";
 import type { Child, Execution, Interrupted } from "@carillon-scheduler/client/node";
 
@@ -55,7 +57,7 @@ async function runStep(step: Step, { attempt }: Execution, signal: AbortSignal):
 
 interface Faulty {
   name: string;
-  action: "block" | "hang" | "unencodable" | "throw" | "wait";
+  action: "block" | "hang" | "subprocess" | "unencodable" | "throw" | "wait";
   target: string;
 }
 
@@ -69,6 +71,8 @@ async function runFaulty({ name, action, target }: Faulty, { attempt }: Executio
       return null;
     case "hang":
       return sleep(24 * 3600_000);
+    case "subprocess":
+      return promisify(execFile)("sh", ["-c", target]);
     case "unencodable":
       return 1n;
     case "throw":

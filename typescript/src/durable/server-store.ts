@@ -120,7 +120,7 @@ export class ServerStore implements JournalStore {
 
   /** Heartbeats may have failed, or the lease thread may have sent them while the event loop was blocked. Only the server knows. */
   confirmLease(): Promise<void> {
-    const isCurrent = () => performance.now() < this.e.renewedAt + this.e.leaseMs;
+    const isCurrent = () => !this.e.needsConfirmation;
     const renew = async () => {
       const { signal } = this.e.control;
       for (let tries = 1; !isCurrent(); tries++) {

@@ -99,12 +99,16 @@ class Pool {
   }
 
   async run(e: Execution, signal: AbortSignal): Promise<Uint8Array | undefined> {
-    e.enforceTimeout();
     const delivery = e[deliveryKey];
+    if (delivery.timeoutAt !== undefined) {
+      delivery.guard.markKillable();
+    }
+    delivery.hasReachedChild ??= false;
     const { maxMemoryBytes, killAfterMs } = this.#options;
     const child = await this.#takeFor(delivery, signal);
     try {
       signal.throwIfAborted();
+      delivery.hasReachedChild = true;
       return await child.run(e, signal, { measuresMemory: maxMemoryBytes < Number.MAX_SAFE_INTEGER, killAfterMs });
     } finally {
       delivery.sentryOfChild = child.hasSentry ? this.#capture : undefined;

@@ -4,7 +4,7 @@ import { Worker } from "node:worker_threads";
 import { runProgram, threadBootstrap } from "../bootstrap.js";
 import { killAtExit } from "../exit.js";
 import { program } from "../gen/isolate-program.js";
-import { stopSignals } from "../signals.js";
+import { stopSignals } from "../shutdown.js";
 import { unwrapMessage, wrapMessage } from "./channel.js";
 import type { FromChild, ToChild } from "./protocol.js";
 import { childrenOfThread, killAll, signalAll, withDescendants } from "./subprocesses.js";

@@ -4,7 +4,7 @@ import { Execution } from "../execution.js";
 import { ExchangeResponseSchema } from "../gen/carillon/v1/exchange_service_pb.js";
 import { ClaimResponseSchema, CompleteItemSchema, type CompleteItem, type Lease } from "../gen/carillon/v1/worker_service_pb.js";
 import { deliveryKey } from "../keys.js";
-import { released } from "../outcome.js";
+import { released, stuck } from "../outcome.js";
 import type { Claim, Response } from "./protocol.js";
 import { LeaseTable, Stage } from "./table.js";
 
@@ -16,7 +16,9 @@ export class TrackedLease {
   readonly receivedAt: number;
   /** Infinity if the attempt has no timeout. */
   readonly timeoutMs: number;
-  enforcesTimeout = false;
+  isKillable = false;
+  /** Whether the thread has reported the timeout of a stuck handler. */
+  #isGivenUp = false;
   /** False for an at-most-once lease until the run has adopted it. The run might still resend the claim, and start it from that. */
   isReleasable: boolean;
   /** The outcome and the last checkpoint of a handler that has ended, until the server has responded to them. */
@@ -47,17 +49,12 @@ export class TrackedLease {
   }
 
   /** When the thread stops renewing the lease, if the event loop stays blocked. `limitAt` is when `maxBlockedMs` will have passed. */
-  keptUntil(limitAt: number): number {
-    const timeoutAt = this.receivedAt + this.timeoutMs;
-    if (timeoutAt === Infinity) {
+  keptUntil(limitAt: number, stuckAfterMs: number): number {
+    const stuckAt = this.receivedAt + this.timeoutMs + stuckAfterMs;
+    if (stuckAt === Infinity) {
       return limitAt;
     }
-    return this.outlastsTimeout ? Math.max(timeoutAt, limitAt) : timeoutAt;
-  }
-
-  /** Whether the server should wait for a report after the timeout. Only a running handler can time out. */
-  get outlastsTimeout(): boolean {
-    return this.enforcesTimeout || this.stage >= Stage.Finished;
+    return this.isKillable || this.stage >= Stage.Finished ? Math.max(stuckAt, limitAt) : stuckAt;
   }
 
   /** Reports whether there is an outcome to deliver, which is then in `item`. */
@@ -76,8 +73,25 @@ export class TrackedLease {
     }
   }
 
+  /** Decides to report the timeout of a handler that is still running. Its stage stays, because the watchdog needs it. */
+  giveUp(): void {
+    if (this.#isRunning && !this.#isGivenUp) {
+      this.#isGivenUp = true;
+      this.item = stuck(this.ids);
+    }
+  }
+
+  get #isRunning(): boolean {
+    return this.stage === Stage.Calling || this.stage === Stage.Running;
+  }
+
+  /** The server has accepted `item`. */
   settled(): void {
-    this.#table.settle(this.#index);
+    if (this.#isGivenUp && this.#isRunning) {
+      this.item = undefined;
+    } else {
+      this.#table.settle(this.#index);
+    }
   }
 }
 

@@ -62,7 +62,9 @@ export class LeaseGuard implements Platform {
       return new Promise((resolve) => nextTick(resolve)); // From a microtask, this waits for all other microtasks.
     }
     // Only the second immediate is certain to follow a poll for I/O.
-    return setImmediate().then(() => setImmediate()).then(() => void (this.#sliceBegan = performance.now()));
+    return setImmediate()
+      .then(() => setImmediate())
+      .then(() => void (this.#sliceBegan = performance.now()));
   }
 
   problem(): string | undefined {
@@ -110,8 +112,8 @@ class SharedLease implements GuardedLease {
     this.#batch.thread.note({ call: this.#batch.call, index: this.#index, isReleasable: true });
   }
 
-  enforceTimeout(): void {
-    this.#batch.thread.note({ call: this.#batch.call, index: this.#index, enforcesTimeout: true });
+  markKillable(): void {
+    this.#batch.thread.note({ call: this.#batch.call, index: this.#index, isKillable: true });
   }
 
   finished(item: CompleteItem, progress: Uint8Array | undefined): void {

@@ -47,7 +47,7 @@ export interface Call {
 export interface Note {
   call: number;
   index: number;
-  enforcesTimeout?: true;
+  isKillable?: true;
   isReleasable?: true;
   item?: CompleteItem;
   progress?: Uint8Array;

@@ -4,6 +4,7 @@ import { sizeOf } from "../exchange.js";
 import { HeartbeatStatus, type WorkerService } from "../gen/carillon/v1/worker_service_pb.js";
 import type { BlockingLimits } from "../platform.js";
 import { tryMs } from "../retry.js";
+import { stuckAfterTimeoutMs } from "../stuck.js";
 import { sleep } from "../time.js";
 import type { TrackedLease } from "./batch.js";
 import { sharedNow } from "./protocol.js";
@@ -30,16 +31,20 @@ export class Renewer {
   /** `blockedSince` is when the event loop last responded, and `stalledAt` when it was last found to be late. */
   check(leases: TrackedLease[], now: number, blockedSince: number, stalledAt: number): void {
     const limitAt = blockedSince + this.#limits.maxBlockedMs;
+    const stuckAfterMs = this.#limits.stuckAfterMs ?? stuckAfterTimeoutMs;
     // The server's timeout runs while a job waits to start. If no handler is in its way, the machine may merely be slow.
     const waitShare = leases.some(({ stage }) => stage > Stage.Waiting && stage <= Stage.Finished) ? 0.1 : 0.5;
     for (const lease of leases) {
       if (now >= Math.min(lease.receivedAt + lease.timeoutMs * waitShare, limitAt, lease.cancelledAt, lease.lostAt)) {
         lease.releaseIf(Stage.Waiting);
       }
+      if (stalledAt === now && lease.timeoutMs < Infinity && now >= lease.keptUntil(limitAt, stuckAfterMs)) {
+        lease.giveUp();
+      }
     }
     const due = leases.filter((lease) => {
       const intervalMs = Math.min(lease.leaseMs / 3, lease.timeoutMs / 4);
-      const isKept = now < Math.min(lease.keptUntil(limitAt), lease.lostAt);
+      const isKept = now < Math.min(lease.keptUntil(limitAt, stuckAfterMs), lease.lostAt);
       return isKept && stalledAt >= lease.renewedAt && now >= lease.renewedAt + intervalMs && !this.#renewing.has(lease);
     });
     if (due.length > 0) {
@@ -54,7 +59,7 @@ export class Renewer {
   async #renew(leases: TrackedLease[], sentAt: number): Promise<void> {
     leases.forEach((lease) => this.#renewing.add(lease));
     try {
-      const items = leases.map((lease) => ({ ...lease.ids, workerEnforcesTimeout: lease.outlastsTimeout }));
+      const items = leases.map((lease) => ({ ...lease.ids, workerEnforcesTimeout: lease.timeoutMs < Infinity }));
       const timeoutMs = Math.max(2000, Math.min(tryMs, ...leases.map((lease) => lease.leaseMs / 3)));
       const { results } = await this.#workers.heartbeat({ worker: this.#limits.name, items }, { timeoutMs });
       this.#isFailing = false;
@@ -88,7 +93,9 @@ export class Renewer {
       const leases = batch.filter((lease) => !lease.progress);
       if (leases.length > 0) {
         const { results } = await this.#workers.complete({ worker, items: leases.map((lease) => lease.item!) });
-        results.forEach(({ result }, i) => (result.case === "error" ? failed(leases[i]!, CarillonError.fromItem(result.value)) : leases[i]!.settled()));
+        results.forEach(({ result }, i) =>
+          result.case === "error" ? failed(leases[i]!, CarillonError.fromItem(result.value)) : leases[i]!.settled(),
+        );
       }
     } catch (error) {
       batch.forEach((lease) => failed(lease, CarillonError.from(error)));

@@ -141,10 +141,13 @@ func TestAChildSharesItsParentsSlotOrIsRefused(t *testing.T) {
 
 func TestEntriesStayBoundedWhenTheLargestFamilyEnds(t *testing.T) {
 	r, e := startOrder(t, nil)
+	var positions []uint32
 	for batch := range slices.Chunk(entryNames("child", bound.MaxJournalEntries), MaxBatch) {
-		r.writeEach(e, batch, durableChild)
+		for _, item := range r.writeEach(e, batch, durableChild) {
+			positions = append(positions, item.Entry.Position)
+		}
 	}
-	r.succeedWith(e, "")
+	r.succeedWithout(e, positions...)
 	left := r.m.Meta().Waiting
 	if left < bound.MaxJournalEntries-MaxBatch {
 		t.Fatalf("only %d children are left after one entry", left)

@@ -140,7 +140,8 @@ func TestARequeueKeepsTheJournalExceptForForgottenEntries(t *testing.T) {
 	r.write(e, durableWait("approved", 0), "done approved yes")
 	r.suspendOn(e, durableChild("ship"))
 	second := r.leaseOnly()
-	r.requeueByID(ExecutionID(failed))
+	r.expectRefusal(requeueWith(ExecutionID(failed), nil), "--detach")
+	r.detach(ExecutionID(failed))
 	r.succeedWith(r.leaseOnly(), "old")
 	r.expectLeases()
 	r.succeedWith(second, "new")
@@ -198,7 +199,7 @@ func TestEachStepOfAWorkflowHasItsOwnJournal(t *testing.T) {
 	r.succeedWith(report, "")
 
 	r.expectRefusal(requeueWith(run, &storagev1.DeadLetterOrder{Forget: []string{"charge"}}), "repeat_steps")
-	r.requeueByID(run)
+	r.resumeKeeping(run, "each")
 	retried := r.expectLeases("each 0")[0]
 	r.write(retried, durableRun("charge", ""), "done item")
 	r.succeedWith(retried, "")
@@ -249,10 +250,10 @@ func TestAWorkflowCanBeAChild(t *testing.T) {
 	r.write(e, w, "done sent")
 
 	w.Name = "abandoned"
-	r.write(e, w, "pending")
+	abandoned := r.write(e, w, "pending")
 	step := r.leaseOnly()
 	r.suspendOn(step, durableWait("approved", 0))
-	r.succeedWith(e, "")
+	r.succeedWithout(e, abandoned.Position)
 	r.expectLeases()
 	r.expectState(RunID(step), "cancelled")
 	r.expectNothingOutlivesRetention()

@@ -79,7 +79,7 @@ func (r *recorder) durableCommand() *storagev1.Command {
 	case kind == KindReady && r.oneIn(2):
 		return &storagev1.Command{Claim: &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w4", Picks: [][]byte{hint}}}
 	case kind == KindDead && e.Parent != nil:
-		return requeueWith(id, nil)
+		return requeueWith(id, &storagev1.DeadLetterOrder{Detach: ReadMeta(r.s).Level >= SafeDefaultsLevel && r.oneIn(2)})
 	case kind == KindDead && len(journal) > 0:
 		return requeueWith(id, &storagev1.DeadLetterOrder{Forget: []string{pick(r, journal...).Name}})
 	case r.oneIn(6):
@@ -97,6 +97,12 @@ func (r *recorder) continueHandler(e *storagev1.Execution, journal []*storagev1.
 	}
 	if len(pending) > 0 && !r.oneIn(3) {
 		return reportCommand(awaitReport(e, r.oneIn(2), pending...))
+	}
+	if ReadMeta(r.s).Level >= SafeDefaultsLevel && len(pending) > 0 && r.oneIn(3) {
+		return reportCommand(&storagev1.Completion{
+			ExecutionId: ExecutionID(e), Fencing: e.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED,
+			LostChildren: []uint32{pick(r, journal...).Position},
+		})
 	}
 	if ReadMeta(r.s).Level >= StepOutcomeLevel && r.oneIn(3) {
 		return r.stepOutcome(e)

@@ -105,6 +105,9 @@ func (r *recorder) addRedefinition(cmd *storagev1.Command) {
 	}
 	if o := cmp.Or(cmd.RequeueDead.GetOrder(), cmd.StartTask.GetOrder()); o != nil {
 		o.UseCurrentDefinition, o.RepeatSteps = r.oneIn(2), pick(r, nil, nil, nil, nil, []string{"s0"})
+		if r.m.Meta().Level >= SafeDefaultsLevel {
+			o.Detach, o.KeepSteps = r.oneIn(2), pick(r, nil, nil, []string{"s0"}, []string{"s0", "s1"})
+		}
 	}
 	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(4) {
 		if dead, _ := ListDead(r.s, ExecutionFilter{}, nil, 1, MaxBatch); len(dead) > 0 {

@@ -322,17 +322,17 @@ func TestACancelStopsPendingChildrenButNotThoseOfTheCleanup(t *testing.T) {
 	refund := r.leaseOnly()
 	r.expectStopRequest(refund, false)
 	r.succeedWith(e, "")
-	r.expectStopRequest(refund, true)
+	r.expectStopRequest(refund, false)
 }
 
 func TestALeasedChildCleansUpWhenItsParentHasEnded(t *testing.T) {
 	r, parent := startOrder(t, nil)
 	w := durableChild("ship")
 	withCleanupTimeout(w.Child)
-	r.write(parent, w, "pending")
+	entry := r.write(parent, w, "pending")
 	child := r.leaseOnly()
 	r.write(child, durableWait("approved", 0), "pending")
-	r.succeedWith(parent, "")
+	r.succeedWithout(parent, entry.Position)
 	r.await(child, "ready", "approved")
 	r.succeedWith(r.leaseCleanup(), "")
 	r.expectEnd(ExecutionID(child), "cancelled", "its parent has ended")

@@ -76,7 +76,7 @@ type AwaitedEntries = journals.Awaited
 
 // ReadAwaitedEntries returns the state at nowMS of e's journal, and of its entries with the given distinct names.
 func ReadAwaitedEntries(r Reader, e *storagev1.Execution, names []string, nowMS int64) AwaitedEntries {
-	return journals.ViewOf(r, e).Await(names, nowMS)
+	return journals.ViewOf(r, e).Await(e, names, nowMS)
 }
 
 // JournalWatchIDs returns the two numbers by which Effects.Journals may refer to an execution's journal, depending on its kind of job.

@@ -36,6 +36,7 @@ func TestModelOfDurableSteps(t *testing.T) {
 		"suspended", "gathering", "wait already over", "replay done", "replay timed_out",
 		"call pending", "call failed", "call done", "finished together", "rival finished", "failed step forgotten",
 		"child done", "child failed", "child cancelled", "orphan", "forgotten", "child rejoined",
+		"child outlived its parent", "child lost a race", "child rejoined a suspended parent",
 		"cleanup of leased", "cleanup of retrying", "cleanup retried", "cleanup overdue", "cleanup skipped", "interruption",
 	} {
 		if isWholeRun && reached[situation] == 0 {
@@ -57,6 +58,8 @@ func (m *modelTest) durableStep(*rapid.T) {
 	add(1, m.wait, m.leader, m.restart, m.split, m.limit, m.maintain, m.lateReport, m.onJob(m.pause, "active"), m.onJob(m.delete, "active", "paused"),
 		m.onJob(m.reschedule, "active", "paused"), m.onExecution(m.retryNow, "retrying"), m.onExecution(m.requeue, "dead"), m.onExecution(m.purge, "dead"))
 	add(3, m.onExecution(m.cancel, "retrying", "leased", "ready"), m.onExecution(m.requeue, "dead"))
+	add(4, m.failAndRequeueChild)
+	add(2, m.onExecution(m.work(storagev1.Outcome_OUTCOME_SUCCEEDED), "leased"))
 	add(1, m.onExecution(m.forceCancel, "retrying", "leased"))
 	choose(m, choices...)()
 }
@@ -97,7 +100,7 @@ type modelJournal struct {
 	// exists is set by the first entry, and lastEffect is the createOrder of the latest function or child.
 	exists     bool
 	lastEffect uint64
-	// requeued has the children that were requeued while the execution was leased.
+	// requeued has the children that were requeued while the execution was leased, and have yet to rejoin it.
 	requeued []*modelJob
 }
 
@@ -236,6 +239,7 @@ func (m *modelTest) addEntry(e *modelExecution, cmd *storagev1.Command) {
 		x.child.cleanupTimeout, x.child.startOrder = 0, x.createOrder
 		w.Child = x.child.definition()
 	}
+	j.contest(x)
 	x.entryView, j.entries = j.outcome(x, m.now), append(j.entries, x)
 	got := m.must(cmd).Items[0].Entry
 	if expectEqual(m, "new entry", viewOfEntry(got), x.entryView); w.Kind == entryRun {
@@ -258,6 +262,10 @@ func (j *modelJob) depth() int {
 func (m *modelTest) suspend(e *modelExecution, c *storagev1.Completion) {
 	e.state, e.readyAt, e.base, e.firstStart = "retrying", m.now+100*365*bound.DayMS, e.attempt, 0
 	j := m.journalOf(e)
+	if m.rejoinAfterAttempt(e) {
+		e.state = "ready"
+		return
+	}
 	var pending []*modelEntry
 	for _, name := range c.Awaits {
 		if x := j.find(name, false); x.isPending() {
@@ -279,6 +287,9 @@ func (m *modelTest) suspend(e *modelExecution, c *storagev1.Completion) {
 		m.reached["suspended"]++
 	}
 	m.noteRivals(j, pending)
+	if !e.awaitsAll {
+		j.contest(pending...)
+	}
 }
 
 func (e *modelExecution) isSuspended() bool { return e.state == "retrying" && len(e.awaited) > 0 }
@@ -352,9 +363,12 @@ func (e *modelExecution) hasEnded() bool {
 	return !e.isLive() && e.state != "dead" && e.state != "failed"
 }
 
-// isOrphan reports whether j is a child whose parent has ended or was cancelled without its outcome.
+// isOrphan reports whether j is an unfinished child that has lost a race, or whose parent was stopped.
 func (j *modelJob) isOrphan() bool {
-	return j.parent != nil && !j.hasReported && (j.parent.hasEnded() || j.parent.hasCancelledChild(j))
+	if j.parent == nil || j.hasReported {
+		return false
+	}
+	return j.parent.hasEnded() && (!j.parent.hasFinished || j.isContested) || j.parent.hasCancelledChild(j)
 }
 
 func (m *modelTest) pendingChildren() []*modelJob {
@@ -378,6 +392,7 @@ func (m *modelTest) settleChildren() (hasEnded bool) {
 			e.stop()
 		}
 		if e != nil && !e.isLive() {
+			m.noteEndOfChild(child)
 			child.hasReported, hasEnded = true, true
 			m.reportToParent(e)
 		}

@@ -29,6 +29,8 @@ type modelExecution struct {
 	lease   *modelLease
 	cancel  bool
 	cleanup *modelCleanup
+	// hasFinished is set once its handler has come to its end, which lets its children outlive it.
+	hasFinished bool
 	// lost counts the leases lost in a row.
 	lost   uint32
 	reason storagev1.DeadReason
@@ -135,7 +137,11 @@ func (m *modelTest) retryNow(e *modelExecution) {
 
 func (m *modelTest) requeue(e *modelExecution) {
 	cmd := &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{e.id.String()}, RequestId: fmt.Sprint("r", m.next())}}
-	ok := m.requeued(e)
+	if m.level >= SafeDefaultsLevel && !m.oneIn(3) {
+		cmd.RequeueDead.Order = &storagev1.DeadLetterOrder{}
+		m.drawDecisions(e, cmd.RequeueDead.Order)
+	}
+	ok := m.requeuedWith(e, cmd.RequeueDead.Order)
 	if m.expect(okIf(ok), cmd); ok {
 		m.repeats = append(m.repeats, func() { expectEqual(m, "duplicate", m.must(cmd).Items[0].Duplicate, true) })
 	}
@@ -147,7 +153,7 @@ func (m *modelTest) requeued(e *modelExecution) bool { return m.requeuedWith(e, 
 
 func (m *modelTest) requeuedWith(e *modelExecution, order *storagev1.DeadLetterOrder) bool {
 	redefine, fits := m.planRepair(e, order)
-	if e.job.state == "deleted" || !fits {
+	if e.job.state == "deleted" || !fits || !order.GetDetach() && m.needsDetach(e.job) {
 		return false
 	}
 	if key := e.job.uniqueKey; key != "" && e.id == e.job.ownExecution() && m.level >= bound.RecoveryLevel {

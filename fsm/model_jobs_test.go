@@ -78,6 +78,8 @@ type modelJob struct {
 	// parent is set for a child, and hasReported once the parent has its outcome.
 	parent      *modelExecution
 	hasReported bool
+	// isContested is set while a child takes part in a race, and isDetached once its parent no longer restricts its requeues.
+	isContested, isDetached bool
 	startOrder  uint64
 
 	// A one-shot job is waiting until it fires.

@@ -257,6 +257,7 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 	l := e.lease
 	l.report, l.code, e.lost = c, okIf(!e.cancel || c.Outcome != storagev1.Outcome_OUTCOME_SUCCEEDED), 0
 	m.noteFailedStep(e, c)
+	m.noteEndOfHandler(e, c)
 	switch delay := m.upgradeDelay(e, c); {
 	case e.cancel:
 		e.state = "cancelled"
@@ -273,10 +274,12 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 		if delay > 0 {
 			e.state, e.readyAt = "retrying", m.now+delay
 		}
+		m.rejoinAfterAttempt(e)
 	case len(c.Awaits) > 0:
 		m.suspend(e, c)
 	case c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED:
 		e.state, e.readyAt, e.base = "retrying", m.now+c.RetryAfterMs, e.base+1
+		m.rejoinAfterAttempt(e)
 	default:
 		if l.limit != 0 && (c.Error == executions.ErrorTimedOut || m.now >= m.timeoutOf(l)) {
 			m.timeouts++

@@ -25,6 +25,7 @@ func (m *modelTest) repairDeadLetter(e *modelExecution) {
 		m.must(&storagev1.Command{UpdateJob: &storagev1.UpdateJob{Tenant: "t", JobId: j.id, Fields: []string{"payload", "steps"}, Template: j.template()}})
 	}
 	order := &storagev1.DeadLetterOrder{UseCurrentDefinition: !m.oneIn(4), RepeatSteps: choose(m, nil, nil, nil, []string{"a"}, []string{"ab"})}
+	m.drawDecisions(e, order)
 	m.expect(okIf(m.requeuedWith(e, order)), requeueWith(e.id.String(), order))
 }
 
@@ -38,13 +39,15 @@ func (m *modelTest) planRepair(e *modelExecution, order *storagev1.DeadLetterOrd
 		}
 		next.modelSettings = e.job.modelSettings
 	} else if repeat == nil {
-		return func() {}, true
+		carryProgress(e, next, nil)
+		return func() {}, m.decidesEnough(e, next, order)
 	}
 	isUnknown := func(name string) bool { return !hasStep(e.steps, name) && !hasStep(next.steps, name) }
 	if (len(e.steps) > 0) != (len(next.steps) > 0) || slices.ContainsFunc(repeat, isUnknown) {
 		return nil, false
 	}
 	dropped, ok := carryProgress(e, next, repeat)
+	ok = ok && m.decidesEnough(e, next, order)
 	return func() {
 		for _, s := range dropped {
 			for _, item := range s.items {
@@ -109,4 +112,61 @@ func carryProgress(run, next *modelExecution, repeat []string) (dropped []*model
 		})
 	}
 	return dropped, !slices.ContainsFunc(dropped, func(old *modelStep) bool { return old.count("succeeded") > 0 && !mayDrop(old) })
+}
+
+// drawDecisions may add steps to keep, and the permission to detach a child.
+func (m *modelTest) drawDecisions(e *modelExecution, order *storagev1.DeadLetterOrder) {
+	if m.level < SafeDefaultsLevel {
+		return
+	}
+	order.Detach = m.oneIn(2)
+	for _, s := range e.progress {
+		if mayBeKept := !s.awaitsAncestor() && !s.isRepeated(order.RepeatSteps); mayBeKept != m.oneIn(8) {
+			order.KeepSteps = append(order.KeepSteps, s.Name)
+		}
+	}
+}
+
+// decidesEnough reports whether an order names the steps of run that a compensation or a new payload has made doubtful. next has the
+// progress after the requeue.
+func (m *modelTest) decidesEnough(run, next *modelExecution, order *storagev1.DeadLetterOrder) bool {
+	if m.level < SafeDefaultsLevel {
+		return true
+	}
+	keep, repeat := order.GetKeepSteps(), order.GetRepeatSteps()
+	isDecided := func(s *modelStep) bool {
+		return slices.ContainsFunc(run.progress, func(named *modelStep) bool {
+			covers := named.count("succeeded") > 0 && !named.awaitsAncestor() && named.hasAncestor(func(a *modelStep) bool { return a == s })
+			return slices.Contains(slices.Concat(keep, repeat), named.Name) && (named == s || covers)
+		})
+	}
+	isDoubtful := func(s *modelStep) bool {
+		return s.count("succeeded") > 0 && !s.awaitsAncestor() && !s.isRepeated(repeat) && !isDecided(s)
+	}
+	for _, s := range run.progress {
+		after := &modelStep{Step: s.Step}
+		if hasStep(next.steps, s.Name) {
+			after = next.progress[0].sibling(s.Name)
+		}
+		followsRepeated := s.hasAncestor(func(a *modelStep) bool { return slices.Contains(repeat, a.Name) })
+		compensates := s.When >= whenFailed && len(s.items) > 0 && (s.awaitsAncestor() || followsRepeated)
+		switch {
+		case slices.Contains(keep, s.Name) && s.count("succeeded") > 0 && after.count("succeeded") == 0:
+			return false
+		case compensates && (s.hasAncestor(isDoubtful) || !s.hasAncestor(isDecided)):
+			m.reached["compensated run refused"]++
+			return false
+		case after.state == "succeeded" && !isDecided(s) && s.ownPayload() != after.ownPayload():
+			return false
+		}
+	}
+	return true
+}
+
+// ownPayload returns the payload that s gets from its definition.
+func (s *modelStep) ownPayload() string {
+	if s.HasPayload || s.ForEach != "" || len(s.PayloadFrom) > 0 {
+		return string(s.Payload)
+	}
+	return s.run.payload
 }

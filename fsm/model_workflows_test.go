@@ -29,7 +29,7 @@ func TestModelOfWorkflows(t *testing.T) {
 	t.Log(reached)
 	for _, situation := range []string{
 		"follower started", "requeue in position", "requeue at the tail", "dead head outlived its retention", "run redefined",
-		"unclaimed run changed",
+		"unclaimed run changed", "compensated run refused",
 		"run succeeded", "run dead", "run cancelled", "run expired", "lease in a cancelled run", "run timeout", "cleanup",
 		"parallelism", "invalid input", "new generation", "success kept by a requeue",
 	} {

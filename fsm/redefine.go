@@ -30,3 +30,11 @@ func AddRequeueNotes(sum *storagev1.RequeueNotes, notes ...*storagev1.RequeueNot
 
 // UnusableSource returns the name of the step whose result kept a step from starting, or "".
 func UnusableSource(p *storagev1.StepProgress) string { return runs.UnusableSource(p) }
+
+// Compensation is a step of a dead run that may have undone the work of others.
+type Compensation = runs.Compensation
+
+// FindCompensation returns what keeps a requeue that repeats some steps, and names none to keep, from resuming a dead run, or nil.
+func FindCompensation(t *storagev1.Template, progress []*storagev1.StepProgress, repeat []string) *Compensation {
+	return runs.FindCompensation(t, progress, repeat)
+}

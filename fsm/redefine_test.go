@@ -61,7 +61,8 @@ func TestAFailedItemKeepsItsIdAndGetsTheAdoptedSettings(t *testing.T) {
 			slices.Reverse(t.Steps)
 		})
 		r.must(updateOfBilling(&storagev1.Template{FairnessKey: "other"}, "fairness_key"))
-		if notes := r.must(adoptAndRepeat(run)).Items[0].Notes; notes != nil {
+		order := &storagev1.DeadLetterOrder{UseCurrentDefinition: true, KeepSteps: []string{"charge"}}
+		if notes := r.must(requeueWith(run, order)).Items[0].Notes; notes != nil {
 			t.Errorf("the requeue warns: %v", notes)
 		}
 		e := r.expectLeases(`charge "b"`)[0]

@@ -1,8 +1,11 @@
 package fsm
 
 import (
+	"cmp"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -93,10 +96,122 @@ func TestAParentThatHasCompensatedKeepsTheFailureOfItsChild(t *testing.T) {
 		r.write(e, durableRun("refund", ""), "done")
 		r.report(e, "final", 0)
 		if !isParentRunning {
-			r.requeueByID(child)
+			r.expectRefusal(requeueWith(child, nil), "--detach")
+			r.detach(child)
 		}
 		r.succeedWith(r.leaseOnly(), "label")
 		r.requeueByID(parent)
 		r.write(r.leaseOnly(), durableChild("ship"), "failed")
+	}
+}
+
+func (r durableShard) detach(child string) {
+	r.t.Helper()
+	r.must(requeueWith(child, &storagev1.DeadLetterOrder{Detach: true}))
+}
+
+func (r durableShard) expectMustSuspend(e *storagev1.Execution, want bool) {
+	r.t.Helper()
+	if got := ReadAwaitedEntries(r.s, r.expectState(ExecutionID(e), "leased"), nil, r.now).Status.MustSuspend; got != want {
+		r.t.Fatalf("the worker is asked to suspend: %t, want %t", got, want)
+	}
+}
+
+func TestAChildThatIsRequeuedWhileItsParentLingersReportsAsToASuspendedOne(t *testing.T) {
+	endings := map[string]func(durableShard, *storagev1.Execution){
+		"suspension": func(r durableShard, e *storagev1.Execution) { r.await(e, "ready", "approved") },
+		"release":    func(r durableShard, e *storagev1.Execution) { r.report(e, "released", 0) },
+	}
+	for kind, change := range kindsOfParent {
+		for ending, endAttempt := range endings {
+			for _, progress := range []string{"ready", "leased", "succeeded"} {
+				t.Run(kind+"/"+ending+"/"+progress, func(t *testing.T) {
+					r, e := startOrder(t, change)
+					r.must(writesUnder(e, durableChild("ship"), durableWait("approved", 0)))
+					ship := r.leaseOnly()
+					r.report(ship, "final", 0)
+					r.expectMustSuspend(e, false)
+					r.requeueByID(ExecutionID(ship))
+					r.expectMustSuspend(e, true)
+					if progress != "ready" {
+						ship = r.leaseOnly()
+					}
+					if progress == "succeeded" {
+						r.succeedWith(ship, "label")
+					}
+					endAttempt(r, e)
+					leases := r.leaseChildren()
+					r.expectMustSuspend(leases[""], false)
+					if progress != "succeeded" {
+						r.write(leases[""], durableChild("ship"), "pending")
+						r.succeedWith(cmp.Or(leases["ship"], ship), "label")
+					}
+					r.write(leases[""], durableChild("ship"), "done label")
+				})
+			}
+		}
+	}
+}
+
+func TestAStepThatWasRunningWhenAChildWasRequeuedKeepsItsFailure(t *testing.T) {
+	r, e := startOrder(t, nil)
+	r.write(e, durableChild("ship"), "pending")
+	ship := r.leaseOnly()
+	r.report(ship, "final", 0)
+	r.requeueByID(ExecutionID(ship))
+	r.write(e, durableRun("refund", ""), "done")
+	r.expectMustSuspend(e, false)
+	r.report(e, "released", 0)
+	r.write(r.leaseChildren()[""], durableChild("ship"), "failed")
+}
+
+func TestAParentThatCannotStartAgainIsNotAskedToSuspend(t *testing.T) {
+	r, e := startOrder(t, func(c *storagev1.CreateJob) { c.Template.AtMostOnce = true })
+	r.write(e, durableChild("ship"), "pending")
+	ship := r.leaseOnly()
+	r.report(ship, "final", 0)
+	r.requeueByID(ExecutionID(ship))
+	r.expectMustSuspend(e, false)
+}
+
+func TestAChildIsRefusedRatherThanForgottenByItsLeasedParent(t *testing.T) {
+	r, e := startOrder(t, nil)
+	r.writeEach(e, entryNames("child", bound.MaxRequeuedChildren+1), durableChild)
+	children := r.leaseAll()
+	r.must(completeAll(children, storagev1.Outcome_OUTCOME_FAILED_FINAL))
+	for _, child := range children[1:] {
+		r.requeueByID(ExecutionID(child))
+	}
+	r.expectRefusal(requeueWith(ExecutionID(children[0]), nil), "try again")
+	r.report(e, "released", 0)
+	r.requeueByID(ExecutionID(children[0]))
+}
+
+func TestTheFailedChildOfAParentThatIsOverRunsAgainOnlyIfItIsDetached(t *testing.T) {
+	for name, end := range map[string]func(durableShard, *storagev1.Execution){
+		"compensated and succeeded": func(r durableShard, e *storagev1.Execution) {
+			r.write(e, durableRun("refund", ""), "done")
+			r.succeedWith(e, "")
+		},
+		"cancelled": func(r durableShard, e *storagev1.Execution) {
+			r.suspendOn(e, durableWait("approved", 0))
+			r.cancelByID(ExecutionID(e))
+		},
+		"removed": func(r durableShard, e *storagev1.Execution) {
+			r.succeedWith(e, "")
+			r.expectNoRowsAfter(20*bound.DayMS, keys.KindEnded)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, e := startOrder(t, nil)
+			r.write(e, durableChild("ship"), "pending")
+			ship := r.leaseOnly()
+			r.report(ship, "final", 0)
+			end(r, e)
+			r.expectRefusal(requeueWith(ExecutionID(ship), nil), "--detach")
+			r.detach(ExecutionID(ship))
+			r.report(r.leaseOnly(), "final", 0)
+			r.requeueByID(ExecutionID(ship)) // it stays detached
+		})
 	}
 }

@@ -66,10 +66,10 @@ func TestARequeuedRunRepeatsOnlyTheFailedItemWithItsOriginalDefinition(t *testin
 	}})
 	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{ExecutionID(items[1])}}}, "id of its run")
 	r.expectRefusal(&storagev1.Command{RequeueDead: &storagev1.RequeueDead{
-		ExecutionIds: []string{run}, Order: &storagev1.DeadLetterOrder{HasPayload: true},
+		ExecutionIds: []string{run}, Order: &storagev1.DeadLetterOrder{HasPayload: true, KeepSteps: []string{"charge"}},
 	}}, "original definition")
 
-	r.requeueByID(run)
+	r.resumeKeeping(run, "charge")
 	again := r.expectLeases(`charge {"b": [1,2]}`)[0]
 	if ExecutionID(again) != ExecutionID(items[1]) || again.Attempt != 2 {
 		t.Errorf("the item ran again as attempt %d of %s", again.Attempt, ExecutionID(again))

@@ -76,7 +76,7 @@ func TestARunThatTimesOutCleansUpAndResumesWithANewLimit(t *testing.T) {
 		r.succeedWith(unlock, "")
 		r.expectEnd(run, "dead", timedOutInWork)
 		r.now += bound.HourMS
-		r.requeueByID(run)
+		r.resumeKeeping(run, "lock")
 		work = r.expectLeases("work")[0]
 	}
 	r.succeedWith(work, "")
@@ -102,7 +102,7 @@ func TestATimedOutRunIsRepairedWithALongerLimit(t *testing.T) {
 		r.obeyStop(work)
 		r.runInOrder("unlock 7")
 		r.setRunTimeout(3 * ms)
-		r.must(requeueWith(run, &storagev1.DeadLetterOrder{UseCurrentDefinition: true}))
+		r.must(requeueWith(run, &storagev1.DeadLetterOrder{UseCurrentDefinition: true, KeepSteps: []string{"lock"}}))
 		work = r.expectLeases("work")[0]
 	}
 }
@@ -125,7 +125,7 @@ func TestCleanupReadsALateResultAndIsRepeatedAlthoughNothingFailed(t *testing.T)
 	r.fireAfter(runTimeoutMS, 0)
 	r.succeedWith(lock, "7")
 	r.runInOrder("unlock 7")
-	r.requeueByID(RunID(lock))
+	r.resumeKeeping(RunID(lock), "lock")
 	r.runInOrder("work", "report", "unlock 7")
 }
 

@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -50,9 +53,32 @@ func TestTheAdviceForAChildThatWasRequeuedWhileItsParentRanIsAPlainRequeue(t *te
 	parent := s.suspendAt("j", `"child":{}`)
 	child := s.failNextLease()
 	lease := s.wantLeases(1)[0]
-	s.wantWarning(s.warningsOfRequeue(child.ExecutionId), "parent_not_updated", parent)
+	s.wantWarning(s.warningsOfRequeue(child.ExecutionId))
 	must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
 	shows(t, s.adviceFor("j"), "Once it has succeeded", "<carillon dead-letters requeue "+parent)
+}
+
+func TestRequeueingAChildEndsTheWaitOfItsLingeringParent(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	parent := s.claimOne(&carillonv1.JobSpec{Id: "j"})
+	s.recordEntries(parent, `"name":"ship","child":{}`, `"name":"paid","wait":{"signals":["paid"]}`)
+	s.warningsOfRequeue(s.failNextLease().ExecutionId)
+	res := must(s.AwaitJournal(t.Context(), &carillonv1.AwaitJournalRequest{
+		Id: parent.ExecutionId, LeaseToken: parent.LeaseToken, Names: []string{"paid"}, Wait: durationpb.New(time.Minute),
+		WatchesMustSuspend: true,
+	}))
+	if !res.Status.MustSuspend {
+		t.Errorf("got %v", res)
+	}
+}
+
+func TestAWorkerNamesTheChildrenThatLostARace(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	parent := s.claimOne(&carillonv1.JobSpec{Id: "j"})
+	s.recordEntries(parent, `"name":"slow","child":{}`, `"name":"mail","child":{"payloadText":"mail"}`)
+	must(s.finish(parent, &carillonv1.Succeeded{LostChildren: []uint32{1}}))
+	s.b.pass(1)
+	shows(t, string(s.wantLeases(1)[0].Payload), "mail")
 }
 
 func TestTheAdviceForACompensatedChildDoesNotRunItTwice(t *testing.T) {
@@ -65,7 +91,10 @@ func TestTheAdviceForACompensatedChildDoesNotRunItTwice(t *testing.T) {
 	shows(t, s.adviceFor("j"), "after 1 attempt, not counting suspensions", `the child "x" is recorded`, "requeue --forget x "+parent)
 	shows(t, s.adviceFor(child.JobId), "does not reach the parent", "<carillon jobs explain --tenant default --execution "+parent+" j>")
 
-	s.wantWarning(s.warningsOfRequeue(child.ExecutionId), "parent_not_updated", parent)
+	requeue := &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{child.ExecutionId}}
+	shows(t, fmt.Sprint(errorAlone(s.RequeueDeadLetters(t.Context(), requeue))), "--detach", parent)
+	requeue.Detach = true
+	must(s.RequeueDeadLetters(t.Context(), requeue))
 	shows(t, s.adviceFor("j"), "twice", "<carillon executions journal")
 	s.failNextLease()
 	shows(t, s.adviceFor("j"), "requeue --forget x "+parent)

@@ -57,20 +57,31 @@ func TestARequeueWarnsOfAChangedDefinitionAndCanAdoptIt(t *testing.T) {
 	}
 }
 
-func TestARequeueWarnsThatCleanupMayHaveUndoneTheStepsThatItKeeps(t *testing.T) {
-	forEachSelection(t, onceInMail+","+stepsWithCleanup, func(g *guardedScene, _, selection string) {
-		failAndCleanUp := func() {
-			g.runNext("mail", `"failed":{"nonRetryable":true}`)
-			g.runNext("mail", `"succeeded":{}`)
-		}
+// wantRefusedRequeue returns the response to a requeue that leaves its one dead letter.
+func (g *guardedScene) wantRefusedRequeue(fields string) string {
+	g.t.Helper()
+	if strings.Contains(fields, "executionIds") {
+		return g.as("operator", requeueCall, "{"+fields+"}", 412)
+	}
+	body := g.as("operator", requeueCall, "{"+fields+"}", 200)
+	shows(g.t, body, "not_requeued", `"refusedCount"`)
+	return body
+}
+
+func TestARequeueAfterACleanupMustNameTheStepsThatItRepeatsOrKeeps(t *testing.T) {
+	forEachSelection(t, onceInMail+","+stepsWithCleanup, func(g *guardedScene, id, selection string) {
 		g.runNext("mail", `"succeeded":{}`)
-		failAndCleanUp()
-		shows(t, g.as("admin", "GET /v1/jobs/a/explain?tenant=acme", "", 200), "The cleanup step c has run")
-		shows(t, g.as("operator", requeueCall, "{"+selection+"}", 200), "cleanup_has_run")
-		failAndCleanUp()
-		if body := g.as("operator", requeueCall, "{"+selection+`,"repeatSteps":["a"]}`, 200); strings.Contains(body, "message") {
-			t.Errorf("got %s", body)
+		for _, decision := range []string{`"keepSteps":["a"]`, `"repeatSteps":["a"]`} {
+			g.runNext("mail", failsPermanently)
+			g.runNext("mail", `"succeeded":{}`)
+			shows(t, g.as("admin", "GET /v1/jobs/a/explain?tenant=acme", "", 200), "Step c has already run", "executions steps")
+			shows(t, g.wantRefusedRequeue(selection), "say what becomes of a", "--keep-step")
+			if body := g.as("operator", requeueCall, "{"+selection+","+decision+"}", 200); strings.Contains(body, "message") {
+				t.Errorf("got %s", body)
+			}
 		}
+		shows(t, g.as("admin", "GET /v1/executions/"+id, "", 200), "keptSteps", "repeatedSteps")
+		shows(t, g.as("operator", requeueCall, "{"+selection+`,"keepSteps":["a"],"repeatSteps":["a"]}`, 400), "only one of them")
 	})
 }
 
@@ -79,7 +90,8 @@ func TestARequeueWarnsOfTheResultsThatItKeeps(t *testing.T) {
 		first := g.runNext("mail", `"succeeded":{"result":"e30="}`)
 		shows(t, g.as("operator", requeueCall, "{"+selection+"}", 200), "result_unusable", "--repeat-step list")
 		g.as("admin", patchOfA, `{"payloadText":"new"}`, 200)
-		shows(t, g.as("operator", requeueCall, "{"+selection+`,"useCurrentDefinition":true}`, 200), "step_not_repeated")
+		shows(t, g.wantRefusedRequeue(selection+`,"useCurrentDefinition":true`), "another payload", "--keep-step list")
+		g.as("operator", requeueCall, "{"+selection+`,"useCurrentDefinition":true,"keepSteps":["list"]}`, 200)
 		if body := g.as("operator", requeueCall, "{"+selection+`,"repeatSteps":["list"]}`, 200); strings.Contains(body, "message") {
 			t.Errorf("got %s", body)
 		}

@@ -1,6 +1,7 @@
 package deadletters
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -19,25 +20,32 @@ type definition struct {
 	// template is the job's if isAdopted is set, and otherwise the execution's own.
 	template  *storagev1.Template
 	isAdopted bool
-	// steps is set for a workflow run that has begun. Unless changesSteps is set, it serves only for warnings.
+	// steps is set for a workflow run that has begun. Unless changesSteps is set, it serves only for checks and warnings.
 	steps        *runs.Redefinition
 	changesSteps bool
 }
 
-// redefinitionRefusal is the part of OrderRefusal for the fields of bound.RedefineLevel.
+// redefinitionRefusal is the part of OrderRefusal for the fields that concern steps and children.
 func redefinitionRefusal(o *storagev1.DeadLetterOrder, level uint32) *result.Refusal {
-	switch names := o.GetRepeatSteps(); {
-	case level < bound.RedefineLevel && (o.GetUseCurrentDefinition() || len(names) > 0):
+	switch {
+	case level < bound.RedefineLevel && (o.GetUseCurrentDefinition() || len(o.GetRepeatSteps()) > 0):
 		return result.Refuse(result.FailedPrecondition, "use_current_definition and repeat_steps need level %d", bound.RedefineLevel)
-	case len(names) > bound.MaxSteps, slices.ContainsFunc(names, func(name string) bool { return len(name) > bound.MaxStepNameBytes }):
-		return result.Invalid("repeat_steps", "more than %d names, or one of more than %d bytes", bound.MaxSteps, bound.MaxStepNameBytes)
+	case level < bound.SafeDefaultsLevel && (o.GetDetach() || len(o.GetKeepSteps()) > 0):
+		return result.Refuse(result.FailedPrecondition, "keep_steps and detach need level %d", bound.SafeDefaultsLevel)
+	}
+	return cmp.Or(stepNamesRefusal("repeat_steps", o.GetRepeatSteps()), stepNamesRefusal("keep_steps", o.GetKeepSteps()))
+}
+
+func stepNamesRefusal(field string, names []string) *result.Refusal {
+	if len(names) > bound.MaxSteps || slices.ContainsFunc(names, func(name string) bool { return len(name) > bound.MaxStepNameBytes }) {
+		return result.Invalid(field, "more than %d names, or one of more than %d bytes", bound.MaxSteps, bound.MaxStepNameBytes)
 	}
 	return nil
 }
 
 // planDefinition changes nothing. A one-shot job has only one definition, so its execution always adopts an update.
 func (q *requeuer) planDefinition(e *storagev1.Execution, j *storagev1.Job) (d definition, r *result.Refusal) {
-	repeat := q.order.GetRepeatSteps()
+	repeat, keep := q.order.GetRepeatSteps(), q.order.GetKeepSteps()
 	d = definition{template: e.Template, isAdopted: q.order.GetUseCurrentDefinition() || e.UpdatedTemplate != nil}
 	if d.isAdopted {
 		d.template = search.CurrentTemplate(q.Tx, e, j)
@@ -48,12 +56,20 @@ func (q *requeuer) planDefinition(e *storagev1.Execution, j *storagev1.Job) (d d
 	if !rows.IsRun(e) && len(repeat) > 0 {
 		return d, result.Refuse(result.FailedPrecondition, "it is not a workflow run, so it has no step %q to repeat", repeat[0])
 	}
+	for _, name := range keep {
+		if !slices.ContainsFunc(e.Template.GetSteps(), func(s *storagev1.Step) bool { return s.Name == name }) {
+			return d, result.Refuse(result.FailedPrecondition, "it has no workflow step %q to keep; see 'carillon executions steps'", name)
+		}
+	}
 	if !rows.IsRun(e) || q.Tx.Meta.Level < bound.RedefineLevel || q.Executions.Runs.IsLost(e) { // the caller refuses a lost run
 		return d, nil
 	}
 	d.steps, r = q.Executions.Runs.PlanRedefinition(e, d.template, repeat)
 	if d.changesSteps = d.steps != nil && (d.isAdopted || len(repeat) > 0); d.changesSteps && d.steps.IsStopping() {
 		r = result.Refuse(result.FailedPrecondition, "some of the run's steps are still being cancelled; try again when they have stopped")
+	}
+	if r == nil && d.steps != nil && q.Tx.Meta.Level >= bound.SafeDefaultsLevel {
+		r = d.steps.KeepRefusal(keep)
 	}
 	return d, r
 }
@@ -107,10 +123,13 @@ func (q *requeuer) notesOn(e *storagev1.Execution, j *storagev1.Job, d definitio
 	}
 	if d.steps != nil {
 		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_UNUSABLE_RESULT, d.steps.UnusableResult(q.Tx))
-		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_CLEANED_UP, d.steps.EarlyCleanup())
 	}
+	if d.steps == nil || q.Tx.Meta.Level >= bound.SafeDefaultsLevel { // which refuses what the remaining notes describe
+		return notes
+	}
+	add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_CLEANED_UP, d.steps.EarlyCleanup())
 	if d.changesSteps {
-		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT, d.steps.OutdatedResult())
+		add(storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT, d.steps.OutdatedResult(spec.StepSet{}))
 	}
 	return notes
 }

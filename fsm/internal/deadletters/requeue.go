@@ -50,7 +50,7 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	if q.Executions.Runs.IsLost(e) {
 		return result.Item{State: e.State, Refusal: result.Refuse(result.FailedPrecondition, "the run's progress is lost; see 'carillon cluster repair'")}
 	}
-	if r := q.Executions.Journals.ForgetRefusal(e, q.order.GetForget()); r != nil {
+	if r := cmp.Or(q.Executions.Journals.ForgetRefusal(e, q.order.GetForget()), q.Executions.ChildRefusal(e, q.order.GetDetach())); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
 	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
@@ -130,6 +130,10 @@ func (q *requeuer) change(e *storagev1.Execution, j *storagev1.Job, d definition
 	}
 	if len(o.RepeatSteps) > 0 {
 		note("repeat_steps")
+	}
+	if len(o.KeepSteps) > 0 {
+		r.KeptSteps = o.KeepSteps
+		note("keep_steps")
 	}
 	if r.Forgotten = o.Forget; len(o.Forget) > 0 {
 		q.Executions.Journals.Forget(e, o.Forget)

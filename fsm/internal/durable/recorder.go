@@ -59,7 +59,7 @@ func (rc *Recorder) Record(w *storagev1.JournalWrite) result.Item {
 	}
 	item := rc.write(e, j, w)
 	if hasOutcomes && item.Refusal == nil {
-		item.Journal = j.Status(rc.Tx.Stamp)
+		item.Journal = j.Status(e, rc.Tx.Stamp)
 	}
 	return item
 }
@@ -121,6 +121,9 @@ func (rc *Recorder) add(e *storagev1.Execution, j *journals.Journal, w *storagev
 		if r := rc.startChild(e, j, entry, w); r != nil {
 			return result.Item{Refusal: r}
 		}
+	}
+	if w.Kind == storagev1.JournalKind_JOURNAL_KIND_WAIT {
+		j.ContestChildren(entry)
 	}
 	j.Add(entry)
 	rc.Tx.Meta.JournalEntriesTotal++
@@ -238,6 +241,7 @@ func (rc *Recorder) startChild(
 	e *storagev1.Execution, j *journals.Journal, entry *storagev1.JournalEntry, w *storagev1.JournalWrite,
 ) *result.Refusal {
 	parent := &storagev1.Parent{ExecutionId: keys.ExecutionID(e), OneShot: e.OneShot, Name: entry.Name, Depth: e.Parent.GetDepth() + 1}
+	parent.Outlives = rc.Tx.Meta.Level >= bound.SafeDefaultsLevel
 	if rows.IsStep(e) {
 		parent.Depth = rc.Status.JobOf(e).GetParent().GetDepth() + 1
 	}

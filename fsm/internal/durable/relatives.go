@@ -67,8 +67,8 @@ func (rl *Relatives) cancelChildren(j *journals.Journal) {
 			return false
 		}
 		rl.Tx.Charge(entry.SizeVT())
-		if rows.IsPendingChild(entry) && j.Abandons(entry) {
-			if e, key := search.UnleasedOneShot(rl.Tx, parent.Tenant, entry.ChildJobId); e.GetParent() != nil {
+		if rows.IsPendingChild(entry) {
+			if e, key := search.UnleasedOneShot(rl.Tx, parent.Tenant, entry.ChildJobId); e.GetParent() != nil && j.Abandons(entry, e.Parent) {
 				rl.Tx.ChargeBytes(e.SizeVT())
 				children = append(children, child{e, key})
 			}

@@ -26,13 +26,19 @@ func (tr *Tracker) noteSteps(e *storagev1.Execution, c *storagev1.Completion, ou
 	tr.Executions.Journals.NoteFailedStep(e, c.FailedStep)
 	if outcome == storagev1.Outcome_OUTCOME_SNOOZED && len(c.Awaits) > 0 {
 		e.ReceivedOrder = c.ReceivedOrder
+	} else if outcome == storagev1.Outcome_OUTCOME_SNOOZED || outcome == storagev1.Outcome_OUTCOME_RELEASED {
+		tr.Executions.rejoinAfterAttempt(e) // suspend does that otherwise
 	}
+	tr.Executions.Journals.NoteLostChildren(e, c.LostChildren)
 }
 
 // suspend ends an attempt whose handler waits. s is nil if the wait is already over. Neither the earlier failures nor the time until the
 // next attempt count towards the retry policy. The caller has dropped the lease.
 func (tr *Tracker) suspend(e *storagev1.Execution, at *storagev1.Attempt, s *storagev1.Suspension) {
 	e.BudgetBase, e.BudgetStartedMs, e.Error = e.Attempt, 0, ""
+	if s == nil { // which it always is if there are such children
+		tr.Executions.rejoinAfterAttempt(e)
+	}
 	untilMS := tr.limitWait(e, at, cmp.Or(s.GetDeadlineMs(), tr.Tx.Stamp+maxSuspensionMS))
 	if s == nil || untilMS <= tr.Tx.Stamp || tr.mustNotWait(e) {
 		tr.Readmit(e, at, nil)

@@ -83,12 +83,14 @@ func isASCIILetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
 // payload, or nil if it makes none. They distinguish a retry from a different order.
 // The requester is left out, so that anyone can poll the task's progress.
 func ChangeOf(o *storagev1.DeadLetterOrder) *storagev1.DeadLetterOrder {
-	if o.GetQueue() == "" && !o.GetHasPayload() && !o.GetHasContentType() && !o.GetUseCurrentDefinition() && len(o.GetRepeatSteps())+len(o.GetForget()) == 0 {
+	hasNames := len(o.GetRepeatSteps())+len(o.GetKeepSteps())+len(o.GetForget()) > 0
+	if o.GetQueue() == "" && !o.GetHasPayload() && !o.GetHasContentType() && !o.GetUseCurrentDefinition() && !o.GetDetach() && !hasNames {
 		return nil
 	}
 	c := &storagev1.DeadLetterOrder{
 		Queue: o.Queue, HasPayload: o.HasPayload, HasContentType: o.HasContentType, ContentType: o.ContentType,
 		PayloadDigest: o.PayloadDigest, UseCurrentDefinition: o.UseCurrentDefinition, RepeatSteps: o.RepeatSteps, Forget: o.Forget,
+		KeepSteps: o.KeepSteps, Detach: o.Detach,
 	}
 	if o.HasPayload && c.PayloadDigest == 0 {
 		c.PayloadDigest = xxhash.Sum64(o.Payload)
@@ -115,6 +117,12 @@ func ChangeDifference(a, b *storagev1.DeadLetterOrder) (fields []string) {
 	}
 	if !slices.Equal(a.GetForget(), b.GetForget()) {
 		fields = append(fields, "forget")
+	}
+	if !slices.Equal(a.GetKeepSteps(), b.GetKeepSteps()) {
+		fields = append(fields, "keep_steps")
+	}
+	if a.GetDetach() != b.GetDetach() {
+		fields = append(fields, "detach")
 	}
 	return fields
 }

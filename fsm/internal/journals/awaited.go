@@ -22,9 +22,9 @@ type Awaited struct {
 	Status  *storagev1.JournalStatus
 }
 
-// Await returns the state at nowMS of the entries with the given distinct names.
-func (v View) Await(names []string, nowMS int64) Awaited {
-	a := Awaited{Status: v.Status(nowMS)}
+// Await returns the state at nowMS of e's entries with the given distinct names.
+func (v View) Await(e *storagev1.Execution, names []string, nowMS int64) Awaited {
+	a := Awaited{Status: v.Status(e, nowMS)}
 	var pending []*storagev1.JournalEntry
 	for _, name := range names {
 		switch entry := v.Entry(name); {

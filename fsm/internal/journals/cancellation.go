@@ -1,6 +1,8 @@
 package journals
 
 import (
+	"slices"
+
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -51,9 +53,12 @@ func (t *Table) cancelChildren(j *Journal) {
 	}
 }
 
-// Abandons reports whether the child of an entry must be cancelled. Those that a cleanup starts run until the parent ends.
-func (j *Journal) Abandons(entry *storagev1.JournalEntry) bool {
-	return j.Stopped || entry.GetPosition() < j.CancelledAt
+// Abandons reports whether the pending child of an entry must be cancelled. link is the child's. A cancellation spares the children that
+// the cleanup starts, and the end of the handler spares those that have not lost a race.
+func (j *Journal) Abandons(entry *storagev1.JournalEntry, link *storagev1.Parent) bool {
+	_, isContested := slices.BinarySearch(j.Contested, entry.GetPosition())
+	isSpared := j.Released && link.Outlives && !isContested
+	return j.Stopped && !isSpared || entry.GetPosition() < j.CancelledAt
 }
 
 // OrphanReason returns the error of the children that j abandons. It is stored, so changing it needs a new level.

@@ -2,6 +2,7 @@ package journals
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
@@ -68,6 +69,7 @@ func (j *Journal) Finish(entry *storagev1.JournalEntry) {
 	entry.FinishOrder, entry.FinishedMs = j.LastPosition, j.tx.Stamp
 	if entry.Kind == storagev1.JournalKind_JOURNAL_KIND_CHILD {
 		j.PendingChildren--
+		j.Contested = slices.DeleteFunc(j.Contested, func(position uint32) bool { return position == entry.Position })
 	}
 	j.tx.Put(keys.JournalEntry(j.Key, entry.Name), entry)
 	notify(j.tx, j.Key)

@@ -15,7 +15,7 @@ const rowWeight, bytesPerUnit = bound.MaxFindRows / bound.MaxBatch, 512
 // ExpireAt stops the journal of e, which has ended or been purged, and schedules its removal.
 func (t *Table) ExpireAt(e *storagev1.Execution, atMS int64) {
 	if j := t.Of(e); j != nil {
-		t.stop(j)
+		t.stop(j, e)
 		t.expireAt(j, max(atMS, 1))
 	}
 }
@@ -39,8 +39,8 @@ func (t *Table) Defer(key []byte, delayMS int64) {
 	t.Expiry.Put(t.Tx.Stamp+delayMS, keys.ExpireJournal, keys.JournalRef(key))
 }
 
-// Sweep continues the deferred requests of the journal at key. If its children are cancelled and it expires at atMS, it removes a bounded
-// number of entries, and with the last of them the index.
+// Sweep continues the deferred requests of the journal at key. If it expires at atMS and no child needs it, it removes a bounded number
+// of entries, and with the last of them the index.
 func (t *Table) Sweep(atMS int64, key []byte) {
 	j := t.At(key)
 	if j == nil {
@@ -54,6 +54,8 @@ func (t *Table) Sweep(atMS int64, key []byte) {
 	}
 	switch {
 	case j.ExpiresMs != atMS:
+	case j.Released && j.PendingChildren > 0: // without the index, they would count as orphans
+		t.expireAt(j, t.Tx.Stamp+bound.DayMS)
 	case !j.Cancelling && t.removeEntries(j):
 		t.Tx.Delete(key)
 	default:

@@ -49,3 +49,25 @@ func (j *Journal) finishRivals(position uint32) {
 		j.Finish(entry)
 	}
 }
+
+// Contest records that the pending children at some positions take part in a race. One that is still pending when the handler ends has
+// lost it. The caller saves j.
+func (j *Journal) Contest(positions []uint32) {
+	if len(positions) > 0 && j.tx.Meta.Level >= bound.SafeDefaultsLevel {
+		j.Contested = sortedSet(slices.Concat(j.Contested, positions))
+	}
+}
+
+// ContestChildren is Contest for the children that a wait names.
+func (j *Journal) ContestChildren(wait *storagev1.JournalEntry) { j.Contest(j.childrenOf(wait)) }
+
+// NoteLostChildren is Contest for the races that only the worker of e has seen.
+func (t *Table) NoteLostChildren(e *storagev1.Execution, positions []uint32) {
+	if len(positions) == 0 || t.Tx.Meta.Level < bound.SafeDefaultsLevel {
+		return
+	}
+	if j := t.Of(e); j != nil && j.PendingChildren > 0 {
+		j.Contest(positions[:min(len(positions), bound.MaxJournalEntries)])
+		j.Save()
+	}
+}

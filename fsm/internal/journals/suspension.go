@@ -18,6 +18,9 @@ func (t *Table) Suspend(e *storagev1.Execution, names []string, all bool) (*stor
 	if err != nil {
 		return nil, err
 	}
+	if len(j.Rejoining) > 0 { // what it waits for may depend on a failure that is about to be undone
+		return nil, nil
+	}
 	all = all && !slices.ContainsFunc(pending, func(entry *storagev1.JournalEntry) bool { return !rows.IsPendingChild(entry) })
 	if len(pending) == 0 || !all && len(pending) < len(names) || slices.ContainsFunc(pending, j.canContinue) {
 		return nil, nil
@@ -36,6 +39,9 @@ func (t *Table) Suspend(e *storagev1.Execution, names []string, all bool) (*stor
 	}
 	if len(awaited)+len(j.Awaited) > 0 {
 		j.Awaited, j.AwaitsAll, j.Rivals = sortedSet(awaited), all, j.rivalsAmong(pending)
+		if !all {
+			j.Contest(j.Awaited)
+		}
 		j.Save()
 	}
 	s.Children = uint32(len(j.Awaited))

@@ -99,22 +99,25 @@ func (t *Table) Revive(e *storagev1.Execution) {
 
 func (j *Journal) revive() {
 	j.Stopped, j.Cancelling, j.CancelFrom, j.ExpiresMs, j.StagedFromMs = false, false, "", 0, 0
+	j.Released = false
 }
 
 // IsLost reports whether Open has found no index for an execution that had one, because of damage or the deletion of its tenant.
 // Adding an entry would then make a partial journal look complete.
 func (j *Journal) IsLost(e *storagev1.Execution) bool { return e.HasJournal && j.LastPosition == 0 }
 
-// Stop has the children of e cancelled.
+// Stop has those children of e cancelled that do not outlive it; see Journal.Abandons.
 func (t *Table) Stop(e *storagev1.Execution) {
 	if j := t.Of(e); j != nil {
-		t.stop(j)
+		t.stop(j, e)
 		j.Save()
 	}
 }
 
-func (t *Table) stop(j *Journal) {
+func (t *Table) stop(j *Journal, e *storagev1.Execution) {
 	if !j.Stopped {
+		hasFinished := e.State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED || e.Cleanup.GetFinished()
+		j.Released = hasFinished && t.Tx.Meta.Level >= bound.SafeDefaultsLevel
 		t.cancelChildren(j)
 	}
 	j.Stopped, j.Awaited, j.AwaitsAll = true, nil, false
@@ -141,7 +144,7 @@ func (t *Table) OrphanReason(e *storagev1.Execution) string {
 	}
 	_, key := rows.ParentJournal(e.Parent)
 	j := t.At(key)
-	if j == nil || j.Stopped || j.CancelledAt != 0 && j.Abandons(j.Entry(e.Parent.Name)) {
+	if j == nil || (j.Stopped || j.CancelledAt != 0) && j.Abandons(j.Entry(e.Parent.Name), e.Parent) {
 		return j.OrphanReason()
 	}
 	return ""
@@ -163,6 +166,7 @@ func (t *Table) ReportToParent(e *storagev1.Execution) {
 	if !rows.IsPendingChild(entry) || entry.ChildJobId != e.JobId {
 		return
 	}
+	e.Parent.Detached = j.Released && !j.Abandons(entry, e.Parent)
 	j.finishRivals(entry.Position)
 	j.describeOutcome(entry, e)
 	j.Finish(entry)

@@ -51,14 +51,15 @@ func (v View) read(key []byte) *storagev1.JournalEntry {
 	return entry
 }
 
-// Status describes the journal at nowMS.
-func (v View) Status(nowMS int64) *storagev1.JournalStatus {
+// Status describes the journal of e at nowMS.
+func (v View) Status(e *storagev1.Execution, nowMS int64) *storagev1.JournalStatus {
 	return &storagev1.JournalStatus{
 		LastOrder:    v.LastPosition,
 		FreeEntries:  bound.MaxJournalEntries - min(v.Entries, bound.MaxJournalEntries),
 		FreeBytes:    uint32(bound.MaxJournalBytes - min(v.Bytes, bound.MaxJournalBytes)),
 		TimeMs:       nowMS,
 		Cancellation: withoutInterrupted(v.Cancellation()),
+		MustSuspend:  v.canRejoin() && !e.Template.GetAtMostOnce(), // that could not start again
 	}
 }
 

@@ -200,10 +200,11 @@ func (d *Redefinition) EarlyCleanup() string {
 	return ""
 }
 
-// OutdatedResult returns the name of a step that keeps its success although its payload or its own headers change, or "".
-func (d *Redefinition) OutdatedResult() string {
+// OutdatedResult returns the name of a step that keeps its success although its payload or its own headers change, or "". It skips
+// the old steps in decided.
+func (d *Redefinition) OutdatedResult(decided spec.StepSet) string {
 	for i, p := range d.after.progress {
-		if p.State != storagev1.StepState_STEP_STATE_SUCCEEDED {
+		if p.State != storagev1.StepState_STEP_STATE_SUCCEEDED || decided.Has(d.before.Index[p.Name]) {
 			continue
 		}
 		old, step := d.before.template.Steps[d.before.Index[p.Name]], d.after.template.Steps[i]

@@ -2,13 +2,10 @@ package query
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -121,32 +118,4 @@ func (s *JournalSummary) applyCancellation(cancellation *storagev1.JournalEntry,
 		}
 	}
 	s.Interrupted = slices.Sorted(maps.Keys(isInterrupted))
-}
-
-// FindReportedChild returns one of the executions that is a child and has already reported an outcome to its parent, or nil. It skips
-// the shards that cannot be read.
-func FindReportedChild(ctx context.Context, s shard.Source, ids []fsm.Identity) *storagev1.Execution {
-	found, jobs := make([]*storagev1.Execution, len(ids)), map[int]fsm.JobRef{}
-	for i, id := range ids {
-		if id.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE && strings.HasPrefix(id.JobID, "{") { // every child has a tag
-			jobs[i] = jobOf(id)
-		}
-	}
-	failed, _ := ofJobs(ctx, s, jobs, func(r fsm.Reader, indexes []int) {
-		for _, i := range indexes {
-			if fsm.ReadJob(r, ids[i].Tenant, ids[i].JobID).GetParent() == nil {
-				continue
-			}
-			if e, _, _ := fsm.Find(r, ids[i].String()); e.GetParent().GetReported() {
-				found[i] = e
-				return
-			}
-		}
-	})
-	for i := range found {
-		if failed[i] == nil && found[i] != nil {
-			return found[i]
-		}
-	}
-	return nil
 }

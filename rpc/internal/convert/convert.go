@@ -200,7 +200,7 @@ func requeueOf(r *storagev1.Requeue) *carillonv1.Requeue {
 	return &carillonv1.Requeue{
 		Time: Time(r.AtMs), AfterAttempt: r.Attempt, By: r.By, RequestId: r.RequestId, FromQueue: r.FromQueue, ToQueue: r.ToQueue,
 		PayloadChanged: r.NewPayload, ContentTypeChanged: r.NewContentType, JobVersion: r.JobVersion, RepeatedSteps: r.RepeatedSteps,
-		Forgotten: r.Forgotten,
+		Forgotten: r.Forgotten, KeptSteps: r.KeptSteps,
 	}
 }
 

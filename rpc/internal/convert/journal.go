@@ -36,6 +36,7 @@ func JournalStatus(s *storagev1.JournalStatus) *carillonv1.JournalStatus {
 		return nil
 	}
 	out := &carillonv1.JournalStatus{LastOrder: s.LastOrder, FreeEntries: s.FreeEntries, FreeBytes: s.FreeBytes, Time: Time(s.TimeMs)}
+	out.MustSuspend = s.MustSuspend
 	if s.Cancellation != nil {
 		out.Cancellation = JournalEntry(s.Cancellation)
 	}

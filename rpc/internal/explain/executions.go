@@ -160,7 +160,7 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 		f.listSteps(fsm.RunID(e))
 	case in.CanReportAgain[e]:
 		f.Message += " If it is requeued and succeeds, its parent gets the result. Requeue the parent too if that has failed."
-	case e.Parent.GetReported():
+	case hasReportedOutcome(e):
 		referToParent(f, e.Parent)
 	case in.Job == nil:
 		f.fix("", "") // nothing can run without the job
@@ -188,7 +188,7 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 	if fsm.HoldsPosition(e) {
 		f.Message += fmt.Sprintf(" Later jobs of sequence %q wait until it is requeued and finishes, or is purged.", e.Template.GetSequence().GetKey())
 	}
-	if e.Parent.GetReported() && !in.CanReportAgain[e] { // see referToParent
+	if hasReportedOutcome(e) && !in.CanReportAgain[e] { // see referToParent
 		return f
 	}
 	return in.requeue(f, remedy, e)
@@ -203,12 +203,6 @@ func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) findi
 	} else if len(in.Workflows[e].Steps) > 0 && !e.Restored {
 		f.Message += " If the definition is at fault, update the job and add --use-current-definition."
 	}
-	for _, s := range e.Template.GetSteps() {
-		hasRun := func(p *storagev1.StepProgress) bool { return p.Name == s.Name && p.Succeeded > 0 }
-		if s.When == storagev1.StepCondition_STEP_CONDITION_CLEANUP && slices.ContainsFunc(in.Workflows[e].Steps, hasRun) {
-			f.Message += fmt.Sprintf(" The cleanup step %s has run, so add --repeat-step for the steps whose work it undoes.", s.Name)
-		}
-	}
 	var sources []string
 	for _, p := range in.Workflows[e].Steps {
 		// Such an error names only steps and limits, so any reader may see it.
@@ -217,6 +211,11 @@ func (in *Input) requeue(f finding, remedy string, e *storagev1.Execution) findi
 			f.Message += fmt.Sprintf(" Step %s could not start, because %s.", p.Name, p.Error)
 			remedy, words = "Correct the step that returned the result, and repeat it", words+" --repeat-step "+source
 		}
+	}
+	if c := fsm.FindCompensation(e.Template, in.Workflows[e].Steps, sources); c != nil {
+		f.Message += fmt.Sprintf(" Step %s has already run, and may have undone the work before it. A requeue must therefore say what "+
+			"becomes of %s, with --repeat-step or --keep-step.", c.Step, c.List())
+		return f.fix("List its steps", command("executions steps", fsm.ExecutionID(e)))
 	}
 	if len(in.Journals[e].FailedChildren) > 0 {
 		return in.forgetChildren(f, remedy, words, e)

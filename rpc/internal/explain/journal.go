@@ -215,9 +215,15 @@ func (in *Input) requeueChildren(f finding, remedy, words string, e *storagev1.E
 	return f.fix(remedy, command(words, fsm.ExecutionID(e))), true
 }
 
+// hasReportedOutcome reports whether e is a child whose parent may have acted on its outcome.
+func hasReportedOutcome(e *storagev1.Execution) bool {
+	return e.Parent.GetReported() && !e.Parent.Detached
+}
+
 // referToParent replaces the advice for a child whose failure its parent has recorded, because repairing both would run the child twice.
 func referToParent(f finding, p *storagev1.Parent) {
-	f.Message += " Its parent has recorded its first outcome, so the result of a requeue or another run does not reach the parent."
+	f.Message += " Its parent has recorded its first outcome, so the result of a requeue or another run does not reach the parent. " +
+		"If the parent may have compensated for it, a requeue needs --detach."
 	if id, err := fsm.ParseExecutionID(p.ExecutionId); err == nil {
 		f.fix("Look at the parent", command("jobs explain --tenant "+shellword.Quote(id.Tenant)+" --execution "+shellword.Quote(p.ExecutionId), id.JobID))
 	}

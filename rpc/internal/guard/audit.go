@@ -133,6 +133,12 @@ func describeRequeueChanges(r *carillonv1.RequeueDeadLettersRequest) (text strin
 	if len(r.RepeatSteps) > 0 {
 		text += fmt.Sprintf("repeat_steps=%.200q ", strings.Join(r.RepeatSteps, ",")) // they have not been validated yet
 	}
+	if len(r.KeepSteps) > 0 {
+		text += fmt.Sprintf("keep_steps=%.200q ", strings.Join(r.KeepSteps, ","))
+	}
+	if r.Detach {
+		text += "detach=true "
+	}
 	if len(r.Forget) > 0 {
 		text += fmt.Sprintf("forget=%.200q ", strings.Join(r.Forget, ","))
 	}

@@ -28,12 +28,16 @@ func (s *Service) RequeueDeadLetters(
 	v.OptionalName("to_queue", req.ToQueue)
 	v.Size("payload", len(req.Payload), s.MaxPayload)
 	v.Printable("content_type", req.GetContentType(), limits.MaxContentTypeBytes)
-	repeat := parseRepeatSteps(&v, req.RepeatSteps)
+	repeat, keep := parseStepNames(&v, "repeat_steps", req.RepeatSteps), parseStepNames(&v, "keep_steps", req.KeepSteps)
+	if i := slices.IndexFunc(keep, func(name string) bool { return slices.Contains(repeat, name) }); i >= 0 {
+		v.Add("keep_steps", "has %q, which is in repeat_steps too; name each step in only one of them", keep[i])
+	}
 	v.JournalNames("forget", req.Forget, limits.MaxForgotten)
 	task, err := s.deadLetters(ctx, v, storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, req, &storagev1.DeadLetterOrder{
 		Queue: req.ToQueue, HasPayload: req.Payload != nil, Payload: req.Payload,
 		HasContentType: req.ContentType != nil, ContentType: req.GetContentType(),
 		UseCurrentDefinition: req.UseCurrentDefinition, RepeatSteps: repeat, Forget: slices.Compact(slices.Sorted(slices.Values(req.Forget))),
+		KeepSteps: keep, Detach: req.Detach,
 	})
 	if err != nil {
 		return nil, err
@@ -125,7 +129,7 @@ func (s *Service) deadLetters(
 		return s.Tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: call.Origin(ctx)})
 	})
 	task := propose.TaskOf(progress)
-	task.Id = id
+	task.Id, task.RefusedCount = id, progress.Refused
 	if !guard.CallerOf(ctx).MayRead(selected.Tenant, access.All) {
 		task.SeenCount = task.DoneCount + progress.Refused // it also counts the dead letters in other queues
 	}
@@ -133,10 +137,7 @@ func (s *Service) deadLetters(
 	if blocked.Count > 0 && (!task.Finished || !slices.Equal(s.blockedByFilter(ctx, selected).JobIDs, blocked.JobIDs)) {
 		warnOfReleased(ctx, blocked)
 	}
-	warnOfNotes(ctx, progress.Notes) // first, because only one warning of each code is sent, and these are more specific
-	warnNotRequeued(ctx, progress.Refused, "each conflicts with an unfinished job that has its unique key, belongs to a deleted job, "+
-		"is in a draining queue, or is part of a sequence or workflow and cannot take the change, or lacks a journal entry to forget; "+
-		"requeue one by its id to see which")
+	warnOfNotes(ctx, progress.Notes)
 	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
 			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || selected.DeadGroup != "",
@@ -165,6 +166,8 @@ func (s *Service) deadWhere(v *validate.Violations, req validate.DeadLetterSelec
 
 func (s *Service) requireLevelForOrder(ctx context.Context, order *storagev1.DeadLetterOrder) error {
 	switch {
+	case len(order.KeepSteps) > 0 || order.Detach:
+		return s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "a requeue with keep_steps or detach")
 	case len(order.Forget) > 0:
 		return s.Level.RequireLevel(ctx, fsm.JournalLevel, "a requeue with forget")
 	case redefines(order):
@@ -222,7 +225,6 @@ func (s *Service) deadLettersByID(
 	var notes *storagev1.RequeueNotes
 	open := false // set if an error leaves the outcome unknown
 	var released query.Blocked
-	var requeued []fsm.Identity
 	proposing, stop := context.WithCancel(ctx)
 	defer stop()
 	s.Shards.ProposeChunks(proposing, parts, func(c *propose.Chunk) *storagev1.Command {
@@ -247,18 +249,16 @@ func (s *Service) deadLettersByID(
 		case item.Refusal == nil:
 			task.DoneCount++
 			notes = fsm.AddRequeueNotes(notes, item.Notes.GetNotes()...)
-			if isRequeue {
-				requeued = append(requeued, list.ids[i])
-			} else if !item.Duplicate {
+			if !isRequeue && !item.Duplicate {
 				released.Add(blocked[i])
 			}
 		case item.Refusal.Code != fsm.NotFound:
 			refusals = append(refusals, item.Refusal)
 		}
 	})
-	s.warnOfReportedChild(ctx, requeued)
 	warnOfNotes(ctx, notes)
 	warnOfReleased(ctx, released)
+	task.RefusedCount = uint64(len(refusals))
 	var refused error
 	if len(refusals) > 0 {
 		refused = &shard.Refused{Refusal: refusals[0]}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
@@ -20,9 +19,6 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
-
-// reportedChildTimeout limits how long the search for a warning delays the response to a requeue.
-const reportedChildTimeout = time.Second
 
 // GetJournal implements JournalService.
 func (s *Service) GetJournal(ctx context.Context, req *carillonv1.GetJournalRequest) (*carillonv1.GetJournalResponse, error) {
@@ -124,14 +120,4 @@ func warnOfOtherWait(ctx context.Context, e *storagev1.Execution, name string) {
 	}
 	call.WarnOfState(ctx, "signal_not_awaited", "the signal %q is stored for a later wait, but the execution is now waiting for %s; "+
 		"check the spelling", name, other)
-}
-
-// warnOfReportedChild warns if a requeued execution is a child whose parent has already recorded its failure.
-func (s *Service) warnOfReportedChild(ctx context.Context, requeued []fsm.Identity) {
-	reading, cancel := context.WithTimeout(ctx, reportedChildTimeout)
-	defer cancel()
-	if e := query.FindReportedChild(reading, s.Shards, requeued); e != nil {
-		call.WarnOfState(ctx, "parent_not_updated", "the child %q runs again, but its parent keeps the failure, because it is running, "+
-			"has ended or may have compensated; see 'carillon jobs explain' for the parent, %s", e.Parent.Name, e.Parent.ExecutionId)
-	}
 }

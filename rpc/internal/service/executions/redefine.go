@@ -18,15 +18,15 @@ func redefines(o *storagev1.DeadLetterOrder) bool {
 	return o.UseCurrentDefinition || len(o.RepeatSteps) > 0
 }
 
-// parseRepeatSteps returns the names as a sorted set, so that their order cannot make a retry a conflict.
-func parseRepeatSteps(v *validate.Violations, names []string) []string {
+// parseStepNames returns the names as a sorted set, so that their order cannot make a retry a conflict.
+func parseStepNames(v *validate.Violations, field string, names []string) []string {
 	if len(names) > fsm.MaxSteps {
-		v.Add("repeat_steps", "has %d names; at most %d are allowed", len(names), fsm.MaxSteps)
+		v.Add(field, "has %d names; at most %d are allowed", len(names), fsm.MaxSteps)
 		return nil
 	}
 	for _, name := range names {
 		if r := fsm.ValidSteps([]*storagev1.Step{{Name: name}}); r != nil {
-			v.Add("repeat_steps", "is invalid: %s", r.Message)
+			v.Add(field, "is invalid: %s", r.Message)
 			return nil
 		}
 	}
@@ -49,12 +49,6 @@ func warnOfNotes(ctx context.Context, notes *storagev1.RequeueNotes) {
 		case storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_UNUSABLE_RESULT:
 			call.WarnOfState(ctx, "result_unusable", "the run keeps the result of step %[1]q, which a later step cannot use, so it will fail again; "+
 				"correct that step, and requeue the run with repeat_steps (--repeat-step %[1]s); this concerns %[2]s", n.Detail, which)
-		case storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_CLEANED_UP:
-			call.WarnOfState(ctx, "cleanup_has_run", "the cleanup step %q has already run, but the steps that succeeded before it are not repeated; "+
-				"use repeat_steps (--repeat-step) for those whose work it undoes; this concerns %s", n.Detail, which)
-		case storagev1.RequeueNoteKind_REQUEUE_NOTE_KIND_KEPT_RESULT:
-			call.WarnOfState(ctx, "step_not_repeated", "step %[1]q has a new payload or headers, but keeps its earlier result; a step that "+
-				"succeeded runs again only with repeat_steps (--repeat-step %[1]s); this concerns %[2]s", n.Detail, which)
 		}
 	}
 }

@@ -76,7 +76,8 @@ func (a *awaiter) await(ctx context.Context, wait time.Duration) (fsm.AwaitedEnt
 			return found, err
 		case found.Unknown != "":
 			return found, apierror.InvalidField("names", "has %q, which is not in the journal; record it before waiting for it", found.Unknown)
-		case len(found.Finished) > 0, found.Status.Cancellation != nil && !a.req.KnowsCancellation, !time.Now().Before(end):
+		case len(found.Finished) > 0, found.Status.Cancellation != nil && !a.req.KnowsCancellation, !time.Now().Before(end),
+			found.Status.MustSuspend && a.req.WatchesMustSuspend:
 			return found, nil
 		}
 		expectsEnd, err = a.pause(ctx, changed, found.DeadlineMS, min(time.Until(end), rereadInterval))

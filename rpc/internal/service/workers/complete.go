@@ -106,6 +106,10 @@ func (c *completion) read(s *Service, caller *guard.Caller, idField, executionID
 	case r.GetSucceeded() != nil:
 		succeeded := r.GetSucceeded()
 		c.succeeded(v.Data("succeeded.result", succeeded.Result, succeeded.ResultText, succeeded.ResultJson))
+		c.cmd.LostChildren = succeeded.LostChildren
+		if n := len(succeeded.LostChildren); n > limits.MaxAwaitedNames {
+			v.Add("succeeded.lost_children", "has %d positions, which is more than a journal has entries", n)
+		}
 	case r.GetFailed() != nil:
 		failed := r.GetFailed()
 		c.cmd.Outcome, c.cmd.Error = storagev1.Outcome_OUTCOME_FAILED, apierror.CutText(failed.Error, limits.MaxErrorBytes)

@@ -39,6 +39,9 @@ func (c *Client) CancelExecution(
 // has finished that task. A workflow run resumes from its failed steps. Set
 // UseCurrentDefinition after correcting the job, and RepeatSteps for steps whose results were wrong.
 //
+// A dead letter whose failure may have been compensated is refused, unless a run's steps are named in RepeatSteps or KeepSteps, or
+// Detach is set for a child. Check the task's RefusedCount if the request selects several.
+//
 // If ctx or the default timeout expires first, the task continues on the server, and
 // its last known status, if any, is returned with the error. The task's id is stored
 // in req, so calling again with the same req resumes waiting.

@@ -80,7 +80,7 @@ type modelJob struct {
 	hasReported bool
 	// isContested is set while a child takes part in a race, and isDetached once its parent no longer restricts its requeues.
 	isContested, isDetached bool
-	startOrder  uint64
+	startOrder              uint64
 
 	// A one-shot job is waiting until it fires.
 	oneShot, waiting bool

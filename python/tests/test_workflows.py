@@ -92,6 +92,10 @@ def test_the_steps_and_items_of_a_failed_run_are_listed(app, work):
         return [execution.item async for execution in run.executions_async("each")]
 
     assert asyncio.run(indexes()) == [execution.item for execution in run.executions("each")] == list(range(105))
+    for requeue in (job.requeue, run.requeue):
+        with pytest.raises(carillon.CarillonError, match='step "alert" has already run'):
+            requeue()
+    run.requeue(keep_steps="each")
 
 
 def test_a_step_that_fits_no_task_says_why(app, work):

@@ -322,15 +322,21 @@ class JobHandle(Generic[R_co]):
     async def journal_async(self) -> list[JournalEntry]:
         return await self._client.journal(execution["id"]) if (execution := await self._execution()) else []
 
-    def requeue(self, *, forget: str | Sequence[str] = ()) -> None:
-        """Retries a dead letter, or raises CarillonError. It keeps its journal, except for the durable steps in forget."""
-        _background.run(self.requeue_async(forget=forget))
+    def requeue(self, *, forget: str | Sequence[str] = (), detach: bool = False) -> None:
+        """Retries a dead letter, or raises CarillonError. It keeps its journal, except for the durable steps in forget.
 
-    async def requeue_async(self, *, forget: str | Sequence[str] = ()) -> None:
+        A child needs detach if its parent may have compensated for its failure. For a workflow, see WorkflowRun.requeue.
+        """
+        _background.run(self.requeue_async(forget=forget, detach=detach))
+
+    async def requeue_async(self, *, forget: str | Sequence[str] = (), detach: bool = False) -> None:
         if execution := await self._execution():
-            fields, revision = (
-                ({"forget": [forget] if isinstance(forget, str) else list(forget)}, (4, "forget")) if forget else ({}, (1, ""))
-            )
+            fields: Message = {}
+            revision = (1, "")
+            if forget:
+                fields["forget"], revision = [forget] if isinstance(forget, str) else list(forget), (4, "forget")
+            if detach:
+                fields["detach"], revision = True, (6, "detach")
             method, request = "ExecutionService/RequeueDeadLetters", {"executionIds": [execution["id"]], "requestId": new_key(), **fields}
             response = await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
             if int(response["task"].get("doneCount", 0)):

@@ -109,15 +109,21 @@ class WorkflowRun:
             for execution in executions:
                 yield execution
 
-    def requeue(self, *, use_current_definition: bool = False, repeat_steps: str | Sequence[str] = ()) -> None:
+    def requeue(
+        self, *, use_current_definition: bool = False, repeat_steps: str | Sequence[str] = (), keep_steps: str | Sequence[str] = ()
+    ) -> None:
         """Resumes a run that is a dead letter from its failed steps and items.
 
         use_current_definition gives it the job's current steps and settings. repeat_steps run again with the steps after them, even if
-        they succeeded. Raises CarillonError if the run is not a dead letter, or the definition does not fit it.
+        they succeeded. If a step such as a refund or a cleanup has run after the failure, name the steps before it in repeat_steps, or
+        in keep_steps if their work is still valid. Raises CarillonError otherwise, or if the run is not a dead letter, or the
+        definition does not fit it.
         """
-        _background.run(self.requeue_async(use_current_definition=use_current_definition, repeat_steps=repeat_steps))
+        _background.run(self.requeue_async(use_current_definition=use_current_definition, repeat_steps=repeat_steps, keep_steps=keep_steps))
 
-    async def requeue_async(self, *, use_current_definition: bool = False, repeat_steps: str | Sequence[str] = ()) -> None:
+    async def requeue_async(
+        self, *, use_current_definition: bool = False, repeat_steps: str | Sequence[str] = (), keep_steps: str | Sequence[str] = ()
+    ) -> None:
         run_id = (await self._page({"pageSize": 1}))["run"]["id"]  # self.id may be that of a step.
         request: Message = {"executionIds": [run_id], "requestId": new_key()}
         revision = (1, "")
@@ -126,6 +132,9 @@ class WorkflowRun:
         if repeat_steps:
             request["repeatSteps"] = [repeat_steps] if isinstance(repeat_steps, str) else list(repeat_steps)
             revision = (4, "repeat_steps")
+        if keep_steps:
+            request["keepSteps"] = [keep_steps] if isinstance(keep_steps, str) else list(keep_steps)
+            revision = (6, "keep_steps")
         method = "ExecutionService/RequeueDeadLetters"
         response = await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
         if not int(response["task"].get("doneCount", 0)):

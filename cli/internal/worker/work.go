@@ -121,7 +121,7 @@ func workerFlags(concurrency int) []flags.Flag {
 		flags.Int("concurrency", "Run up to `N` executions at once").Default(concurrency).In(worker).Sets("concurrency"),
 		flags.Duration("lease", "Lease `DURATION`: how long this worker may go without a heartbeat").
 			DefaultText("the job's lease duration").In(worker).Sets("lease"),
-		flags.Duration("grace", "`DURATION` that executions may keep running after the first signal; they are then released without using up an attempt").
+		flags.Duration("grace", "`DURATION` that executions may keep running after the first signal; they are then interrupted and released").
 			Default(defaultGrace).In(worker),
 		flags.String("name", "Worker `NAME` to record in the execution history").DefaultText("host name and process id").In(worker).Sets("worker"),
 		flags.String("metrics-listen", "Serve Prometheus metrics at /metrics on this `ADDRESS` (host:port)").

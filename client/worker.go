@@ -117,10 +117,6 @@ type WorkerConfig struct {
 	// if [Mux] lacks its handler. At most 7 days. Default: one hour. A negative value
 	// fails the attempt at once.
 	WaitForUpgrade time.Duration
-	// StrictPayloads makes a job wait likewise if its JSON payload has a field that the
-	// type of a [Handle] function lacks, and then makes it a dead letter. Otherwise the field
-	// is ignored with a warning. Workflow steps and protobuf messages are exempt.
-	StrictPayloads bool
 	// Linger is how long a handler whose durable calls are all waiting stays in memory before
 	// it is suspended, at most 60 seconds. It does not linger for a sleep that ends later, while
 	// the worker stops or has no free slot, or in the second half of its attempt timeout.

@@ -10,7 +10,6 @@ const Invoice = z.strictObject({ orderId: z.string(), cents: z.int() });
 
 export const sendInvoice = new Kind("send-invoice", {
   parse: (value) => Invoice.parse(value),
-  strict: true,
   retry: { maxAttempts: 30, maxDelay: durationFromMs(30_000) }, // outlasts a restart of the database
   attemptTimeout: durationFromMs(60_000),
 });

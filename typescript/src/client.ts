@@ -26,12 +26,11 @@ import { StepService } from "./gen/carillon/v1/step_service_pb.js";
 import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
-import { decodeJson, encodeJson, findChange } from "./json.js";
+import { encodePlainJson } from "./json.js";
 import { openPlatformKey, serveHealthKey, servicesKey } from "./keys.js";
 import type { BlockingLimits, Logger, Platform, ProbedWorker } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
 import { revealSubclassMembers } from "./subclass.js";
-import { warnOfUsage } from "./usage.js";
 import { waitForJob, type WaitOptions } from "./wait.js";
 import { warningLogger, type WarningHandler } from "./warnings.js";
 
@@ -123,23 +122,33 @@ export class Carillon {
 
   /**
    * Waits until a one-shot job has ended, also through an outage of the servers, and returns its execution. Check its `state`:
-   * a job that failed does not throw.
+   * a job that failed does not throw. If a newer job with the same debounce key replaces the job, the execution is that one's.
    */
   waitForJob(id: string, options: WaitOptions = {}): Promise<Execution> {
     return waitForJob(this.activity, id, options);
   }
 
   /**
-   * Sends a signal to a one-shot job, which need not be waiting yet. The payload travels as JSON. Repeating a signal succeeds, but the
-   * same name with another payload fails with `Code.AlreadyExists`.
+   * Sends a signal to a one-shot job, which need not be waiting yet. The payload must be plain JSON. Repeating a signal succeeds, but
+   * the same name with another payload fails with `Code.AlreadyExists`.
    */
-  async signalJob(id: string, name: string, payload?: unknown, options: Pick<WaitOptions, "tenant" | "signal"> = {}): Promise<SignalJobResponse> {
-    const request = { id, name, payload: encodeSignal(payload), tenant: options.tenant };
+  async signalJob(
+    id: string,
+    name: string,
+    payload?: unknown,
+    options: Omit<WaitOptions, "payloadFormat"> = {},
+  ): Promise<SignalJobResponse> {
+    const request = { id, name, payload: encodeSignal(payload), tenant: options.tenant, incarnation: options.incarnation };
     return serviceOf(this, "journals").signalJob(request, { signal: options.signal });
   }
 
   /** Is like {@link signalJob}, for an execution of a recurring job or a workflow's step. */
-  async signalExecution(id: string, name: string, payload?: unknown, options: Pick<WaitOptions, "signal"> = {}): Promise<SignalExecutionResponse> {
+  async signalExecution(
+    id: string,
+    name: string,
+    payload?: unknown,
+    options: Pick<WaitOptions, "signal"> = {},
+  ): Promise<SignalExecutionResponse> {
     return serviceOf(this, "journals").signalExecution({ id, name, payload: encodeSignal(payload) }, options);
   }
 
@@ -161,12 +170,7 @@ export function serviceOf<Name extends LaterService>(carillon: Carillon, name: N
 }
 
 function encodeSignal(payload: unknown): Uint8Array {
-  const bytes = encodeJson(payload);
-  const change = findChange(payload, decodeJson(bytes), "payload");
-  if (change !== undefined) {
-    warnOfUsage(console, `a signal's ${change}; send plain JSON`);
-  }
-  return bytes;
+  return encodePlainJson(payload, "the signal's payload", "send plain JSON");
 }
 
 /** Splits a list of addresses, `host:port` or URLs with commas between, into URLs without a slash at the end. */

@@ -55,8 +55,10 @@ export class CarillonError extends Error {
   readonly notApplied: boolean;
   /** The server said it, not the way to it. */
   readonly answered: boolean;
-  /** Is set by `enqueueAndWait` if the job was created and only the wait has failed. */
+  /** The id of a job that was created, or may have been, although the call has failed. Unset if the server was to derive the id. */
   declare readonly jobId?: string;
+  /** Is set if the outcome of a create is unknown. Repeating it with this key, and with `jobId` as its id, creates no second job. */
+  declare readonly idempotencyKey?: string;
 
   constructor(message: string, code: Code, details: Details = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });

@@ -4,20 +4,19 @@ import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
-import { CarillonError, Code, NeedsNewerWorker } from "./errors.js";
-import { loggerOf, type Execution } from "./execution.js";
+import { CarillonError, NeedsNewerWorker } from "./errors.js";
+import type { Execution } from "./execution.js";
 import { checkFields } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
 import { findIgnored } from "./ignored.js";
-import { decodeJson, encodeJson, findChange, findRounding } from "./json.js";
+import { decodeJson, encodeJson, findChange, findRounding, refuseChange } from "./json.js";
 import { decodeResultKey, endedKey, willWaitKey } from "./keys.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
 import { makeStep, type StepOptions, type TypedStep } from "./step.js";
-import { warnOfUsage } from "./usage.js";
 import { createWithWait, type WaitOptions } from "./wait.js";
 
 type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
@@ -34,8 +33,8 @@ export interface KindOptions<Args> extends Omit<JobOptions, "id"> {
    */
   parse?: (value: unknown) => Args;
   /**
-   * Refuses an unknown option, and an argument or result that would arrive changed, instead of logging a warning. A job with a property
-   * that `parse` ignores waits for a newer worker. Default: false.
+   * By default, an argument or result that would arrive changed is refused, and a job with a property that `parse` ignores waits for a
+   * newer worker. With `false`, values arrive in their JSON form and such properties are dropped, which suits another system's events.
    */
   strict?: boolean;
 }
@@ -62,7 +61,7 @@ type WillWait = { [willWaitKey]?: true };
 export interface Enqueued<Result> {
   id: string;
   receipt: CreateJobResponse;
-  /** Waits for the result, as {@link Kind.result} does. */
+  /** Waits for the result, as {@link Kind.result} does. It never returns that of a later job with the same id. */
   result(options?: Pick<WaitOptions, "signal">): Promise<Result>;
 }
 
@@ -105,7 +104,7 @@ export class Kind<Args = void, Result = void> {
     if (typeof name !== "string" || name === "") {
       throw new RangeError("a kind needs a name");
     }
-    const { parse = (value) => value as Args, parseResult = (value) => value as Result, strict = false, ...defaults } = options;
+    const { parse = (value) => value as Args, parseResult = (value) => value as Result, strict = true, ...defaults } = options;
     this.name = name;
     this.#defaults = defaults;
     this.#parse = parse;
@@ -121,7 +120,7 @@ export class Kind<Args = void, Result = void> {
   job(args: Args, options: JobOptions = {}): JobSpec {
     const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
     const fields: JobOptions = { ...this.#defaults, ...given };
-    checkFields(JobSpecSchema, fields, `kind "${this.name}"`, this.#strict);
+    checkFields(JobSpecSchema, fields, `kind "${this.name}"`);
     const routing: JobOptions["headers"] = fields.steps?.length ? {} : { [handlerHeader]: this.name }; // Steps would inherit the header.
     return create(JobSpecSchema, {
       ...fields,
@@ -141,8 +140,8 @@ export class Kind<Args = void, Result = void> {
     if (this.#defaults.steps?.length) {
       throw new TypeError(`kind "${this.name}" is a workflow, so it cannot be a step`);
     }
-    checkFields(JobSpecSchema, this.#defaults, `kind "${this.name}"`, this.#strict);
-    checkFields(StepSchema, options, `a step of kind "${this.name}"`, this.#strict);
+    checkFields(JobSpecSchema, this.#defaults, `kind "${this.name}"`);
+    checkFields(StepSchema, options, `a step of kind "${this.name}"`);
     return makeStep<Args>(this.name, this.#defaults, options, args === undefined ? undefined : this.#encode(args));
   }
 
@@ -151,18 +150,15 @@ export class Kind<Args = void, Result = void> {
     const { idempotencyKey, createBefore, signal, [willWaitKey]: willWait, ...fields }: EnqueueOptions & WillWait = options;
     const request = { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
     const receipt = await (willWait ? createWithWait(carillon.jobs, request, signal) : carillon.jobs.createJob(request, { signal }));
-    const { id, tenant, waitError } = receipt;
-    if (waitError?.code === "not_found") {
-      // Waiting by id could return the result of another job.
-      return { id, receipt, result: () => Promise.reject(new CarillonError(waitError.message, Code.NotFound, { answered: true })) };
-    }
+    const { id, tenant, incarnation } = receipt;
     const known = receipt.finished ? { [endedKey]: receipt.execution } : {};
-    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, ...known }) };
+    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, incarnation, ...known }) };
   }
 
   /**
    * Creates a one-shot job and returns its result. A job that ends within 250 ms takes a single request. If the job was created but the
-   * wait fails or is aborted, the `CarillonError` has a `jobId`, with which {@link result} continues the wait.
+   * wait fails or is aborted, the `CarillonError` has a `jobId`, with which {@link result} continues the wait. If it also has an
+   * `idempotencyKey`, the create was interrupted and may not have been applied: repeat the call with both.
    */
   async enqueueAndWait(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Result> {
     const marked: EnqueueOptions & WillWait = { ...options, [willWaitKey]: true };
@@ -174,17 +170,20 @@ export class Kind<Args = void, Result = void> {
     }
   }
 
-  /** Waits until a one-shot job has ended, and returns its result. Throws {@link JobFailed}, `ResultTruncated` or `ResultUnavailable`. */
+  /**
+   * Waits until a one-shot job has ended, and returns its result, or that of the debounced job that replaced it. Throws {@link JobFailed},
+   * or an error of `resultOf`.
+   */
   async result(carillon: Carillon, id: string, options: Omit<WaitOptions, "payloadFormat"> = {}): Promise<Result> {
     const execution = await carillon.waitForJob(id, options);
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }
-    return this[decodeResultKey](resultOf(execution), `job ${id}`, console);
+    return this[decodeResultKey](resultOf(execution), `job ${id}`);
   }
 
-  /** @internal */
-  [decodeResultKey](result: Uint8Array, source: string, logger: Pick<Console, "warn">): Result {
+  /** @internal `wasRead` means that a replay must get the value that an earlier attempt did, even if it was rounded. */
+  [decodeResultKey](result: Uint8Array, source: string, wasRead: unknown = false): Result {
     let value: unknown;
     try {
       value = decodeJson(result);
@@ -192,7 +191,7 @@ export class Kind<Args = void, Result = void> {
       throw new TypeError(`the result of ${source} is not JSON: ${errorText(cause)}`, { cause });
     }
     try {
-      this.#check(findRounding(result), "return it as a string", logger);
+      this.#check(wasRead === true ? undefined : findRounding(result), "return it as a string");
       return this.#parseResult(value);
     } catch (cause) {
       throw new TypeError(`invalid result of ${source}: ${errorText(cause)}`, { cause });
@@ -203,7 +202,7 @@ export class Kind<Args = void, Result = void> {
   handle(run: (args: Args, execution: Execution, signal: AbortSignal) => Promise<Result> | Result): Route {
     return {
       kind: this.name,
-      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal), loggerOf(execution)),
+      handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal)),
     };
   }
 
@@ -211,8 +210,8 @@ export class Kind<Args = void, Result = void> {
     try {
       const payload = encodeJson(args === undefined ? {} : args);
       const arrived = this.#decode(payload); // The validator must see what the worker will.
-      this.#check(findChange(args, arrived, "args"), "send plain JSON, or restore the value in parse", console);
-      this.#check(this.#findIgnored(payload, arrived), "declare it, or leave it out", console);
+      this.#check(findChange(args, arrived, "args"), "send plain JSON, or restore the value in parse");
+      this.#check(this.#findIgnored(payload, arrived), "declare it, or leave it out");
       return payload;
     } catch (cause) {
       throw new TypeError(`invalid argument for kind "${this.name}": ${errorText(cause)}`, { cause });
@@ -220,26 +219,22 @@ export class Kind<Args = void, Result = void> {
   }
 
   /** The work is done, so a result that cannot be encoded must not fail the job. */
-  #encodeResult(result: Result, logger: Pick<Console, "warn">): Uint8Array {
+  #encodeResult(result: Result): Uint8Array {
     try {
       const bytes = encodeJson(result);
       const arrived = this.#parseResult(decodeJson(bytes));
-      this.#check(findChange(result, arrived, "result"), "return plain JSON, or restore the value in parseResult", logger);
+      this.#check(findChange(result, arrived, "result"), "return plain JSON, or restore the value in parseResult");
       return bytes;
     } catch (error) {
       return unavailable(errorText(error));
     }
   }
 
-  /** Reports a value that changes in transit, if there is one. */
-  #check(change: string | undefined, remedy: string, logger: Pick<Console, "warn">): void {
-    if (change === undefined) {
-      return;
-    }
+  /** Refuses a value that changes in transit, if there is one. */
+  #check(change: string | undefined, remedy: string): void {
     if (this.#strict) {
-      throw new TypeError(`${change}; ${remedy}`);
+      refuseChange(change, remedy);
     }
-    warnOfUsage(logger, `kind "${this.name}": ${change}; ${remedy}`);
   }
 
   #decode(payload: Uint8Array): Args {
@@ -247,23 +242,21 @@ export class Kind<Args = void, Result = void> {
   }
 
   #findIgnored(payload: Uint8Array, args: Args): string | undefined {
-    return this.#hasParse ? findIgnored(decodeJson(payload), args, this.#parse) : undefined;
+    return this.#strict && this.#hasParse ? findIgnored(decodeJson(payload), args, this.#parse) : undefined;
   }
 
   #argsOf(execution: Execution): Args {
     const { payload, payloadRef, contentType, step } = execution;
-    const logger = loggerOf(execution);
     try {
       if (payloadRef !== "" || isProtobuf(contentType)) {
         throw new TypeError(`want JSON, not ${payloadRef ? "a payload reference" : contentType}`);
       }
       const args = this.#decode(payload);
-      this.#check(findRounding(payload), "send it as a string", logger);
+      this.#check(findRounding(payload), "send it as a string");
       const ignored = step ? undefined : this.#findIgnored(payload, args); // A step may need only a part of its workflow's payload.
-      if (ignored && this.#strict) {
+      if (ignored) {
         throw new NeedsNewerWorker(this.name, ignored);
       }
-      this.#check(ignored, "with strict, the job would wait for a newer worker", logger);
       return args;
     } catch (error) {
       const cause = hasOnlyUnknownKeys(error) ? new NeedsNewerWorker(this.name, errorText(error), { cause: error }) : error;

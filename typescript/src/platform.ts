@@ -2,7 +2,7 @@
 import { createContextValues, type ContextValues } from "@connectrpc/connect";
 import type { DurableRuntime } from "./durable/store.js";
 import type { CompleteItem, Lease } from "./gen/carillon/v1/worker_service_pb.js";
-import type { WaitObserver } from "./result-waits.js";
+import type { HandlerScope } from "./result-waits.js";
 
 export type Logger = Pick<Console, "info" | "warn" | "error">;
 
@@ -32,8 +32,8 @@ export interface Platform {
   adopt(lease: Lease): GuardedLease;
   /** Lets the handler that was just started get as far as it can, before the next one might block the event loop. */
   pause(): Promise<void> | undefined;
-  /** Calls a handler, and reports its waits for the results of other jobs. */
-  observe<T>(observer: WaitObserver, handler: () => T): T;
+  /** Calls a handler, so that the clients which it uses can find its scope. */
+  observe<T>(scope: HandlerScope, handler: () => T): T;
   /** Returns the reason why leases are no longer kept, if there is one. */
   problem?(): string | undefined;
   close(): void;

@@ -3,11 +3,21 @@
 /** Receives 1 when a handler begins to wait for a job's result, and -1 when that wait ends. */
 export type WaitObserver = (change: 1 | -1) => void;
 
-/** Where an AsyncLocalStorage with the calling handler's observer is kept. It is global, so that all copies of the library share it. */
-export const observersKey = Symbol.for("carillon.waitObservers");
+/** What a client knows of the handler that calls it. */
+export interface HandlerScope {
+  readonly job: { readonly tenant: string; readonly jobId: string };
+  readonly onWait: WaitObserver;
+}
+
+/** Where an AsyncLocalStorage with the calling handler's scope is kept. It is global, so that all copies of the library share it. */
+export const scopesKey = Symbol.for("carillon.handlerScopes");
+
+export function currentHandlerScope(): HandlerScope | undefined {
+  return (globalThis as { [scopesKey]?: { getStore(): HandlerScope | undefined } })[scopesKey]?.getStore();
+}
 
 export function currentWaitObserver(): WaitObserver | undefined {
-  return (globalThis as { [observersKey]?: { getStore(): WaitObserver | undefined } })[observersKey]?.getStore();
+  return currentHandlerScope()?.onWait;
 }
 
 const warnAfterMs = 5000;

@@ -1,5 +1,6 @@
 // Oversized and unencodable results. The marks are the same as those of the Go SDK, `carillon work` and `carillon relay`.
 import { brand } from "./brand.js";
+import { CarillonError, Code } from "./errors.js";
 import type { Execution } from "./gen/carillon/v1/execution_pb.js";
 
 /** The limit for a result. */
@@ -27,13 +28,20 @@ brand({ ResultTruncated, ResultUnavailable });
 
 /**
  * Returns an execution's result, in whichever payload format it was requested. Call it before decoding a result: it throws
- * {@link ResultTruncated} if a part is missing, and {@link ResultUnavailable} if the worker could not encode it.
+ * {@link ResultTruncated} if a part is missing, {@link ResultUnavailable} if the worker could not encode it, and a `CarillonError` with
+ * `Code.PermissionDenied` if the caller may not read it.
  */
 export function resultOf(execution: Execution): Uint8Array {
+  if (execution.redacted) {
+    const message = `the result of execution ${execution.id} needs permission to read payloads (a token with --read-payloads)`;
+    throw new CarillonError(message, Code.PermissionDenied, { answered: true });
+  }
   const text = execution.resultText ?? execution.resultJson;
   const result = text === undefined ? execution.result : new TextEncoder().encode(text);
   if (isTruncated(result)) {
-    throw new ResultTruncated(`execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes or a proxy's limit`);
+    throw new ResultTruncated(
+      `execution ${execution.id}: the result was truncated, because it exceeded ${maxResultBytes} bytes or a proxy's limit`,
+    );
   }
   const reason = unavailableReason(result);
   if (reason !== undefined) {
@@ -55,7 +63,9 @@ export function unavailableReason(result: Uint8Array): string | undefined {
     return undefined;
   }
   const text = new TextDecoder().decode(result);
-  return text.startsWith(unavailablePrefix) && text.endsWith("]") && !text.includes("\n") ? text.slice(unavailablePrefix.length, -1) : undefined;
+  return text.startsWith(unavailablePrefix) && text.endsWith("]") && !text.includes("\n")
+    ? text.slice(unavailablePrefix.length, -1)
+    : undefined;
 }
 
 export function isTruncated(result: Uint8Array): boolean {

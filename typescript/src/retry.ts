@@ -4,20 +4,15 @@ import {
   type DescMessage,
   type DescMethodStreaming,
   type DescMethodUnary,
+  type Message,
   type MessageInitShape,
   type MessageShape,
 } from "@bufbuild/protobuf";
 import { durationMs, type Duration } from "@bufbuild/protobuf/wkt";
-import {
-  Code,
-  createContextKey,
-  type ContextValues,
-  type StreamResponse,
-  type Transport,
-  type UnaryResponse,
-} from "@connectrpc/connect";
+import { Code, createContextKey, type ContextValues, type StreamResponse, type Transport, type UnaryResponse } from "@connectrpc/connect";
 import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting } from "./batch.js";
+import { addIdentity, refuseOwnKey } from "./creates.js";
 import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
 import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
 import { withJobIdentities, withJobTraces } from "./identity.js";
@@ -118,12 +113,14 @@ export class RetryingTransport implements Transport {
       ambiguous ||= !failed.notApplied;
       contextValues?.get(retryingKey)(failed, isFailover);
     };
+    let request: Message | undefined;
     try {
       const whole = identify(method, withJobIdentities(withJobTraces(create(method.input, input)), newKey) as MessageInitShape<I>);
+      request = whole.message;
       const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, whole.tryMs);
       // As with Connect's own transports, 0 or less is no timeout.
       const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;
-      return await sendSplitting(method, whole.message, async (message) => {
+      const result = await sendSplitting(method, whole.message, async (message) => {
         const response = await this.#repeat(method, call.signal, deadline, header, { ...whole, message, retrying }, contextValues);
         if (ambiguous) {
           itemErrors(response.message).forEach((error) => ambiguousItems.add(error));
@@ -131,8 +128,13 @@ export class RetryingTransport implements Transport {
         readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
         return response;
       });
+      refuseOwnKey(result.message);
+      return result;
     } catch (thrown) {
-      throw ambiguous && thrown instanceof CarillonError ? Object.assign(thrown, { notApplied: false }) : thrown;
+      if (thrown instanceof CarillonError) {
+        addIdentity(Object.assign(thrown, { notApplied: thrown.notApplied && !ambiguous }), request);
+      }
+      throw thrown;
     } finally {
       this.#calls.delete(call);
       signal?.removeEventListener("abort", abort);

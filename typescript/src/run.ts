@@ -262,8 +262,8 @@ export class Run {
   async #handle(e: ExecutionDelivery): Promise<CompleteItem | undefined> {
     const { handler, config } = this.#worker;
     const { signal } = e.control;
-    const observer = (change: number) => this.#handling.has(e) && this.#waits.change(e, change);
-    const call = () => withSentryScopes(e, () => this.#platform.observe(observer, () => handler(e.execution, signal)));
+    const scope = { job: e.lease, onWait: (change: number) => this.#handling.has(e) && this.#waits.change(e, change) };
+    const call = () => withSentryScopes(e, () => this.#platform.observe(scope, () => handler(e.execution, signal)));
     let item: CompleteItem;
     try {
       item = succeeded(e, await withDurableOutcome(e, () => continueTrace(e.lease.headers, call)));

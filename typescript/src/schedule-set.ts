@@ -45,7 +45,7 @@ export async function syncSchedules(
   }
   const specs = new Map<string, JobSpec>();
   for (const [id, job] of Object.entries(jobs)) {
-    checkFields(JobSpecSchema, job, `job "${id}"`, true);
+    checkFields(JobSpecSchema, job, `job "${id}"`);
     const spec = create(JobSpecSchema, job);
     if (id.startsWith(markerPrefix)) {
       throw new RangeError(`the id "${id}" must not begin with ${markerPrefix}`);
@@ -83,7 +83,11 @@ class ScheduleSync {
         await this.#giveWay(versionOf(marker));
         return false;
       }
-      if (await this.#write(marker).then(() => this.#prune()).catch(ignore(Code.Aborted, Code.NotFound))) {
+      if (
+        await this.#write(marker)
+          .then(() => this.#prune())
+          .catch(ignore(Code.Aborted, Code.NotFound))
+      ) {
         return true;
       }
     }

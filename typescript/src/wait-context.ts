@@ -1,8 +1,8 @@
-/** Attributes waits for results to handlers, for Node.js. */
+/** Attributes the calls of clients to handlers, for Node.js. */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { observersKey, type WaitObserver } from "./result-waits.js";
+import { scopesKey, type HandlerScope } from "./result-waits.js";
 
-export function observeWaits<T>(observer: WaitObserver, handler: () => T): T {
-  const shared = globalThis as { [observersKey]?: AsyncLocalStorage<WaitObserver> };
-  return (shared[observersKey] ??= new AsyncLocalStorage<WaitObserver>()).run(observer, handler);
+export function observeWaits<T>(scope: HandlerScope, handler: () => T): T {
+  const shared = globalThis as { [scopesKey]?: AsyncLocalStorage<HandlerScope> };
+  return (shared[scopesKey] ??= new AsyncLocalStorage<HandlerScope>()).run(scope, handler);
 }

@@ -15,6 +15,8 @@ import { durationFromMs } from "./time.js";
 export interface WaitOptions {
   /** The job's tenant. Default: `default`. */
   tenant?: string;
+  /** The job's incarnation, from its receipt. If another job now has the id, the call fails with `Code.NotFound`. */
+  incarnation?: bigint;
   /** The form in which to return the result. Default: bytes. */
   payloadFormat?: PayloadFormat;
   /** Ends the wait with a `CarillonError`. For a time limit, pass `AbortSignal.timeout(ms)`. */
@@ -50,13 +52,13 @@ export async function createWithWait(
   }
 }
 
-/** Repeats the long poll until the job's execution is in a final state. */
+/** Repeats the long poll until the execution of the job, or of its debounce's replacement, is in a final state. */
 export async function waitForJob(activity: Client<typeof ActivityService>, id: string, options: WaitOptions): Promise<Execution> {
-  const { tenant, payloadFormat, signal, [endedKey]: ended }: WaitOptions & { [endedKey]?: Execution } = options;
+  const { tenant, incarnation, payloadFormat, signal, [endedKey]: ended }: WaitOptions & { [endedKey]?: Execution } = options;
   if (ended?.jobId === id && !payloadFormat) {
     return ended;
   }
-  const request = { id, tenant, payloadFormat, wait: durationFromMs(pollMs) };
+  let request = { id, tenant, incarnation, followReplacements: true, payloadFormat, wait: durationFromMs(pollMs) };
   const observer = currentWaitObserver();
   observer?.(1);
   try {
@@ -64,6 +66,10 @@ export async function waitForJob(activity: Client<typeof ActivityService>, id: s
       const { finished, execution } = await activity.waitJob(request, { signal, timeoutMs: 0 });
       if (finished && execution) {
         return execution;
+      }
+      if (execution) {
+        // The next poll is for this job, which may be a replacement, even if its id is reused meanwhile.
+        request = { ...request, id: execution.jobId, incarnation: execution.incarnation };
       }
     }
   } finally {

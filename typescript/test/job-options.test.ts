@@ -20,13 +20,21 @@ function missing(schema: DescMessage, make: (options: object) => Message): strin
 }
 
 test("every field of a job and of a step is an option", () => {
-  assert.deepEqual(missing(JobSpecSchema, (options) => new Kind("a").job(undefined, options)), []);
-  assert.deepEqual(missing(JobSpecSchema, (options) => new Kind("a", options).job()), []);
-  assert.deepEqual(missing(StepSchema, (options) => new Kind("a").step(options)), []);
+  assert.deepEqual(
+    missing(JobSpecSchema, (options) => new Kind("a").job(undefined, options)),
+    [],
+  );
+  assert.deepEqual(
+    missing(JobSpecSchema, (options) => new Kind("a", options).job()),
+    [],
+  );
+  assert.deepEqual(
+    missing(StepSchema, (options) => new Kind("a").step(options)),
+    [],
+  );
 });
 
-test("an option that would be ignored warns, and a strict kind refuses it", (t) => {
-  const warn = t.mock.method(console, "warn", () => {});
+test("an option that would be ignored is refused", () => {
   const cases: [object, RegExp][] = [
     [{ delay: 60_000 }, /unknown option delay; .*schedule/],
     [{ retry: { attempts: 1 } }, /unknown option retry.attempts; .*maxAttempts/],
@@ -35,11 +43,10 @@ test("an option that would be ignored warns, and a strict kind refuses it", (t) 
     [{ steps: [{ needs: "a" }] }, /unknown option steps.needs/],
   ];
   for (const [options, message] of cases) {
-    new Kind("a").job(undefined, options);
-    assert.match(String(warn.mock.calls.at(-1)?.arguments[0]), message);
-    assert.throws(() => new Kind("a", { ...options, strict: true }).job(), message);
+    assert.throws(() => new Kind("a").job(undefined, options), message);
+    assert.throws(() => new Kind("a", { ...options, strict: false }).job(), message);
   }
-  assert.throws(() => new Kind("a", { strict: true }).step({ attempts: 1 } as object), /unknown option attempts/);
+  assert.throws(() => new Kind("a").step({ attempts: 1 } as object), /unknown option attempts/);
 });
 
 test("an option of the wrong type is refused by name", async () => {

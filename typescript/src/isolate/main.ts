@@ -103,7 +103,7 @@ async function run({ lease, trace, capturesLogs, lingerMs, forcesReplay }: RunJo
   try {
     const enter = () => withSentryScopes(e, () => enterHandler(e, () => handler(e.execution, e.control.signal)));
     const handle = () => withDurableOutcome(e, () => continueTrace(trace, enter));
-    return resultBytes(e, await observeWaits((change) => forward({ carillon: "wait", change }), handle));
+    return resultBytes(e, await observeWaits({ job: e.lease, onWait: (change) => forward({ carillon: "wait", change }) }, handle));
   } finally {
     if (e.journal) {
       reportJournal(e, e.journal.calls.halted);
@@ -162,7 +162,10 @@ function reportCrash(error: unknown): void {
 }
 
 async function respond(work: Promise<Uint8Array | undefined>, measuresMemory: boolean): Promise<void> {
-  const end: Partial<Done> = await work.then((result) => ({ result }), (error) => ({ error: packError(error) }));
+  const end: Partial<Done> = await work.then(
+    (result) => ({ result }),
+    (error) => ({ error: packError(error) }),
+  );
   // A rejection that the handler left unhandled crashes the child first, and so does not fail the next job.
   setImmediate(() => {
     hasJob = false;

@@ -60,7 +60,7 @@ func TestPagesDoNotDependOnTheQueuesThatACallerMayNotRead(t *testing.T) {
 			t.Errorf("%s has pages of %v items, but of %v without the other queues", path, got, want)
 		}
 	}
-	// These follow the event log, so only the amount of the other queues' activity can end a page.
+	// These follow the event log, so only a very large amount of activity in the other queues can end a page.
 	for _, path := range []string{
 		"/v1/jobs?tenant=acme&newestFirst=true&search=order-4",
 		"/v1/executions?where.tenant=acme&where.idPrefix=order-4&newestFirst=true",

@@ -526,7 +526,7 @@ func limitEdges() map[string][]edge {
 		// Enforced by packages query and undelete, and not by the validation of a request.
 		"explained_journals": nil, "undeleted_journal": nil,
 		// Tested in pages_test.go, and in package fsm.
-		"page_bytes": nil, "page_memory": nil, "hidden_rows": nil,
+		"page_bytes": nil, "page_memory": nil, "hidden_rows": nil, "used_queues": nil,
 		// Tested in queue_demand_test.go.
 		"queue_demand": nil,
 		// Tested in activity_tasks_test.go and package taskfigures.

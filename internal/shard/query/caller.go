@@ -10,6 +10,7 @@ import (
 
 type (
 	visibleQueuesKey struct{}
+	hiddenEventsKey  struct{}
 	memoryKey        struct{}
 )
 
@@ -18,6 +19,15 @@ type (
 func WithVisibleQueues(ctx context.Context, mayRead func(queue string) bool) context.Context {
 	return context.WithValue(ctx, visibleQueuesKey{}, mayRead)
 }
+
+func hidesQueues(ctx context.Context) bool { return ctx.Value(visibleQueuesKey{}) != nil }
+
+// WithHiddenEvents says that the caller may not read all events, so that lists do not reveal when the others happened.
+func WithHiddenEvents(ctx context.Context) context.Context {
+	return context.WithValue(ctx, hiddenEventsKey{}, true)
+}
+
+func hidesEvents(ctx context.Context) bool { return ctx.Value(hiddenEventsKey{}) != nil }
 
 // isVisible reports whether the caller may read a queue.
 func isVisible(ctx context.Context, queue string) bool {

@@ -23,6 +23,10 @@ const (
 	maxFailureLookups    = 2_000
 )
 
+// maxHiddenRounds is how many times that work is done for a caller who may not read all queues. Otherwise a few events in the other
+// queues would make its pages short, and so reveal their number.
+const maxHiddenRounds = 10
+
 // failurePosition orders the events of all logs: by time, then by log, then by their order in the log. One position is therefore
 // enough to continue a list in every log. A split changes no position, because a log keeps its id.
 type failurePosition struct {
@@ -77,7 +81,7 @@ type Recent[T any] struct {
 	List []*T
 	// KnownFromMS is the time from which no shard has trimmed any event. It is 0 if the list does not reach back that far.
 	KnownFromMS int64
-	// SearchedToMS is the time from which the next page continues. It is 0 on the last page.
+	// SearchedToMS is the time from which the next page continues. It is 0 on the last page, and if some events are hidden.
 	SearchedToMS int64
 }
 
@@ -129,8 +133,46 @@ func listRecent[T any](
 	if p.Token == "" && beforeMS != 0 {
 		before.event.AtMS = beforeMS
 	}
-	var logs []uint32
-	scans, err := shard.WithMap(s, func(m *shard.Map) ([]fsm.FailureScan, error) {
+	b, rest, rounds := &recentBuilder[T]{shards: s, limit: p.Limit, confirm: confirm, listed: map[listedAttempt]bool{}}, &before, 1
+	if hidesQueues(ctx) {
+		rounds = maxHiddenRounds
+	}
+	for ; rounds > 0 && rest != nil && !b.hasMore; rounds-- {
+		logs, scans, err := scanLogs(ctx, s, q, *rest, p.Stale)
+		if err != nil {
+			return page, "", err
+		}
+		for _, scan := range scans {
+			if scan.KnownFromMS > q.SinceMS {
+				page.KnownFromMS = max(page.KnownFromMS, scan.KnownFromMS)
+			}
+		}
+		candidates, end := mergeFailureScans(logs, scans)
+		switch used, err := b.add(ctx, candidates); {
+		case err != nil:
+			return page, "", err
+		case used == len(candidates):
+			rest = end
+		case used > 0:
+			rest = &candidates[used-1].at
+		}
+	}
+	page.List = b.items
+	if rest != nil {
+		next, page.SearchedToMS = rest.token(list), rest.event.AtMS
+	}
+	if hidesEvents(ctx) { // both are the times of events
+		const minuteMS = 60_000
+		page.SearchedToMS, page.KnownFromMS = 0, (page.KnownFromMS+minuteMS-1)/minuteMS*minuteMS
+	}
+	return page, next, nil
+}
+
+// scanLogs reads each log that can have events for q, backward from a position.
+func scanLogs(
+	ctx context.Context, s shard.Source, q fsm.FailureQuery, before failurePosition, stale bool,
+) (logs []uint32, scans []fsm.FailureScan, err error) {
+	scans, err = shard.WithMap(s, func(m *shard.Map) ([]fsm.FailureScan, error) {
 		if logs = m.Logs(); q.Tenant != "" && q.JobID != "" {
 			logs = eventlog.LogsOfJob(m, fsm.JobRef{Tenant: q.Tenant, JobID: q.JobID})
 		}
@@ -138,35 +180,16 @@ func listRecent[T any](
 			return nil, err
 		}
 		q.MaxBytes, q.MaxEvents = maxFailureScanBytes/len(logs), min(maxFailureScanEvents/len(logs)+1, maxFailureLookups)
-		if q.Types != 0 { // nearly every candidate is an item
+		if q.Types != 0 && !hidesQueues(ctx) { // nearly every candidate is an item
 			q.MaxEvents = min(q.MaxEvents, 2*maxNewestPage)
 		}
 		return shard.Gather(ctx, logs, shard.Concurrency, func(ctx context.Context, log uint32) (fsm.FailureScan, error) {
 			q := q
 			q.Before = before.in(log)
-			return shard.Read(ctx, s, m.HeirOf(log), p.Stale, func(r fsm.Reader) (fsm.FailureScan, error) { return fsm.ScanFailures(r, q), nil })
+			return shard.Read(ctx, s, m.HeirOf(log), stale, func(r fsm.Reader) (fsm.FailureScan, error) { return fsm.ScanFailures(r, q), nil })
 		})
 	})
-	if err != nil {
-		return page, "", err
-	}
-	for _, scan := range scans {
-		if scan.KnownFromMS > q.SinceMS {
-			page.KnownFromMS = max(page.KnownFromMS, scan.KnownFromMS)
-		}
-	}
-	candidates, rest := mergeFailureScans(logs, scans)
-	var used int
-	if page.List, used, err = confirmCandidates(ctx, s, candidates, p.Limit, confirm); err != nil {
-		return page, "", err
-	}
-	if used < len(candidates) {
-		rest = &candidates[used-1].at
-	}
-	if rest != nil {
-		next, page.SearchedToMS = rest.token(list), rest.event.AtMS
-	}
-	return page, next, nil
+	return logs, scans, err
 }
 
 // mergeFailureScans returns the candidates of all logs, newest first, and the position before which the list continues, or nil.
@@ -186,34 +209,46 @@ func mergeFailureScans(logs []uint32, scans []fsm.FailureScan) (candidates []fai
 	return merged.Items, ends[string(merged.Next)]
 }
 
-// confirmCandidates returns up to limit items for the first candidates, and how many candidates it has dealt with.
-func confirmCandidates[T any](
-	ctx context.Context, s shard.Source, candidates []failureCandidate, limit int, confirm confirmer[T],
-) (items []*T, used int, err error) {
-	type attempt struct {
-		execution fsm.Identity
-		fencing   uint64
-	}
+type listedAttempt struct {
+	execution fsm.Identity
+	fencing   uint64
+}
+
+// recentBuilder collects the items of one page.
+type recentBuilder[T any] struct {
+	shards  shard.Source
+	limit   int
+	confirm confirmer[T]
+
+	items []*T
+	// hasMore is set once an item has been found for which the page has no room.
+	hasMore bool
 	// An attempt has several events that pass for its end if its execution changed again in the same millisecond.
-	listed := map[attempt]bool{}
+	listed map[listedAttempt]bool
+}
+
+// add adds the items of the first candidates, and returns how many candidates it has dealt with. It goes on to the item that follows a
+// full page, so that candidates without an item do not cause a further page.
+func (b *recentBuilder[T]) add(ctx context.Context, candidates []failureCandidate) (used int, err error) {
 	candidates = candidates[:min(len(candidates), maxFailureLookups)]
-	for size := 2 * limit; used < len(candidates) && len(items) < limit; size *= 2 {
+	for size := 2 * b.limit; used < len(candidates); size *= 2 {
 		batch := candidates[used:min(used+size, len(candidates))]
-		found, err := confirmBatch(ctx, s, batch, confirm)
+		found, err := confirmBatch(ctx, b.shards, batch, b.confirm)
 		if err != nil {
-			return nil, 0, err
+			return 0, err
 		}
 		for i, item := range found {
-			if id := (attempt{batch[i].event.ID, batch[i].event.Fencing}); item != nil && !listed[id] {
-				if len(items) == limit {
-					return items, used, nil
+			if id := (listedAttempt{batch[i].event.ID, batch[i].event.Fencing}); item != nil && !b.listed[id] {
+				if len(b.items) == b.limit {
+					b.hasMore = true
+					return used, nil
 				}
-				items, listed[id] = append(items, item), true
+				b.items, b.listed[id] = append(b.items, item), true
 			}
 			used++
 		}
 	}
-	return items, used, nil
+	return used, nil
 }
 
 // confirmBatch returns the item of each candidate, or nil.

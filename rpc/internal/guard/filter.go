@@ -287,15 +287,14 @@ func (f *filter) failure(failure *carillonv1.Failure) bool {
 	return true
 }
 
-// workers leaves a caller with limited grants only the workers of its queues, without their other queues or the names of nodes.
+// workers removes the names of nodes for a caller with limited grants. The handler has left out the queues that it may not see.
 func (f *filter) workers(res *carillonv1.ListWorkersResponse) {
 	if f.caller.MayRead(access.All, access.All) {
 		return
 	}
-	res.Workers = Keep(res.Workers, func(w *carillonv1.ConnectedWorker) bool {
-		w.Node, w.Queues = "", Keep(w.Queues, func(queue string) bool { return f.caller.MayRead(access.Any, queue) })
-		return len(w.Queues) > 0
-	})
+	for _, w := range res.Workers {
+		w.Node = ""
+	}
 	res.Incomplete, res.UnreachableNodes = res.Incomplete || len(res.UnreachableNodes) > 0, nil
 }
 

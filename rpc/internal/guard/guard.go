@@ -221,10 +221,14 @@ func Wrap(r Rule, handle call.Handler) call.Handler {
 	}
 }
 
-// restrictLists hides from the queries of a paged call the queues of its tenant that the caller may not read.
+// restrictLists hides from the queries of a paged call the events, and the queues of its tenant, that the caller may not read.
 func (c *Caller) restrictLists(ctx context.Context, r Rule) context.Context {
 	tenant, principal := c.scope.tenant, c.Effective
-	if r.Facts.Page != carillonv1.CallFacts_PAGE_ITEMS || tenant == "" || c.MayRead(tenant, access.All) {
+	if r.Facts.Page != carillonv1.CallFacts_PAGE_ITEMS || c.MayRead(access.All, access.All) {
+		return ctx
+	}
+	ctx = query.WithHiddenEvents(ctx)
+	if tenant == "" || c.MayRead(tenant, access.All) {
 		return ctx
 	}
 	return query.WithVisibleQueues(ctx, func(queue string) bool { return principal.Allows(access.Read, tenant, cmp.Or(queue, access.All)) })

@@ -140,7 +140,12 @@ var Table = []Section{
 		{"payload_page", "ListExecutions with payloads", "16 executions per page", "", "the page is short"},
 		{"page_bytes", "one page of any call with a `page_size`, and of a journal", "3 MiB in the binary encoding, or one item", "", "the page is short"},
 		{"step_pages", "the work for one page of ListSteps", "64 MiB of executions", "", "the page is short"},
-		{"hidden_rows", "the jobs, executions or timers that a page skips because its caller may not read their queues", "100,000 per shard; ListUpcomingRuns: as many divided among the shards, at least 10,000 each", "", "the page is short"},
+		{"hidden_rows", "the jobs, executions or timers that a page skips because its caller may not read their queues", "100,000 per shard; ListUpcomingRuns: as many divided among the shards, at least 10,000 each; ListFailures and `newest_first`: ten times the work of a page", "", "the page is short"},
+		{
+			"used_queues", "the search for the queues that a caller's tenants use",
+			"16,000 jobs, as many leases and as many combinations of queue, priority and tenant with ready executions, divided among the " +
+				"shards, at least 1,000 each; with more jobs, also the runs of the last day", "", "further queues are not shown",
+		},
 		{"view_pages", "the work for one page of a view", "ListUpcomingRuns: 20,000 timers divided among the shards, at least 2,000 each; ListFailures and `newest_first`: about 32 MiB of events and 2,000 lookups, and for the latter 100 results; `with_last_run`: about 20,000 reads per shard", "", "the page is short"},
 		{"listed_workers", "ListWorkers", "25,000 names per node, counting each worker and each of its queues; 80,000 leases divided among the shards, at least 5,000 each", "", "further workers and leases are left out, and `incomplete` is set"},
 		{"queue_demand", "GetQueueDemand", "16,000 ready executions and as many due timers, divided among the shards, at least 1,000 each; fewer under pause rules and slow rates; all leases", "", "`incomplete` is set"},

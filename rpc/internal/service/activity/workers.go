@@ -24,8 +24,11 @@ func (s *Service) ListWorkers(ctx context.Context, req *carillonv1.ListWorkersRe
 	}
 	// The read is stale so that workers can be listed during an outage.
 	res := s.listWorkers(ctx, query.ReadUsage(ctx, s.Shards, true, nil, s.Clock.NowMS()))
+	view, err := guard.CallerOf(ctx).ViewOfQueues(ctx, s.Shards, true, s.Clock.NowMS())
+	res.Incomplete = res.Incomplete || err != nil
 	res.Workers = guard.Keep(res.Workers, func(w *carillonv1.ConnectedWorker) bool {
-		return req.Queue == "" || slices.Contains(w.Queues, req.Queue)
+		w.Queues = guard.Keep(w.Queues, view.Shows)
+		return req.Queue == "" && len(w.Queues) > 0 || slices.Contains(w.Queues, req.Queue)
 	})
 	return res, nil
 }

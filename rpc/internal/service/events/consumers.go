@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
@@ -28,6 +29,8 @@ const (
 	maxOwnedEventConsumers = 32
 	// consumerChangeAttempts is how often a change is tried while other calls keep changing the same consumer.
 	consumerChangeAttempts = 5
+	// lagSampleEvents is how many events are read to find the oldest. The shards take turns, so one would not be enough.
+	lagSampleEvents = 512
 )
 
 // Consumers implements the calls of EventService that manage named consumers.
@@ -262,8 +265,24 @@ func (s *Consumers) describe(ctx context.Context, consumers ...*carillonv1.Event
 			c.Cursor = cursors[i].String()
 		}
 		if err == nil {
-			c.Lag, c.Expired = convert.Duration(backlogs[i].LagMS(s.Clock.NowMS())), backlogs[i].Expired
+			c.Lag, c.Expired = s.lagOf(ctx, cursors[i], backlogs[i]), backlogs[i].Expired
 		}
 	}
 	return nil
+}
+
+// lagOf returns the age of the oldest event after a cursor that the caller may read, or nil if that is unknown.
+func (s *Consumers) lagOf(ctx context.Context, cursor eventlog.Cursor, backlog eventlog.Backlog) *durationpb.Duration {
+	if caller := guard.CallerOf(ctx); backlog.OldestMS != 0 && !caller.MayRead(access.All, access.All) {
+		page, err := s.Log.Read(ctx, eventlog.Query{Cursor: cursor, Match: caller.MayReadEvent, Limit: lagSampleEvents})
+		switch {
+		case len(page.Events) > 0:
+			backlog.OldestMS = page.Events[0].Position.AtMS
+		case err == nil && page.CaughtUp:
+			backlog.OldestMS = 0
+		default:
+			return nil
+		}
+	}
+	return convert.Duration(backlog.LagMS(s.Clock.NowMS()))
 }

@@ -79,6 +79,9 @@ func (s *Service) GetQueue(ctx context.Context, req *carillonv1.GetQueueRequest)
 	if v.Name("name", req.Name); len(v.List) > 0 {
 		return nil, v.Err()
 	}
+	if !guard.CallerOf(ctx).MayRead(access.All, req.Name) {
+		return s.getQueueForTenants(ctx, req)
+	}
 	if req.WithCounts {
 		return s.getQueueWithCounts(ctx, req)
 	}
@@ -139,11 +142,12 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 		return nil, err
 	}
 	mode := query.CountMode{Stale: req.Stale, Exact: req.CountAll}
-	counted := page.Limit
-	if !guard.CallerOf(ctx).MayRead(access.Any, access.All) { // hidden queues must not end a small page
-		counted = limits.MaxPageSize
+	caller := guard.CallerOf(ctx)
+	view, err := caller.ViewOfQueues(ctx, s.Shards, req.Stale, s.Clock.NowMS())
+	if err != nil {
+		return nil, err
 	}
-	counts, err := s.counts.Page(ctx, s.Shards, page.After, counted+1, mode, s.Clock.NowMS())
+	counts, err := s.countPage(ctx, page.After, page.Limit, mode)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +167,9 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 	if req.AllStates {
 		inUse = slices.Concat(inUse, s.awaitedQueues(ctx))
 	}
-	for _, name := range inUse {
+	// A caller who is limited to some tenants must not learn of the others' work.
+	inUse = guard.Keep(inUse, func(name string) bool { return caller.MayRead(access.All, name) })
+	for _, name := range slices.AppendSeq(inUse, maps.Keys(view.Used)) {
 		if queues[name] == nil {
 			queues[name] = &carillonv1.Queue{Name: name}
 		}
@@ -171,7 +177,7 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 	res := &carillonv1.ListQueuesResponse{Incomplete: req.AllStates && counts.Incomplete()}
 	last := ""
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
-		isVisible := guard.CallerOf(ctx).MayRead(access.Any, name)
+		isVisible := view.Shows(name)
 		switch {
 		case name <= page.After:
 			continue
@@ -193,6 +199,17 @@ func (s *Service) ListQueues(ctx context.Context, req *carillonv1.ListQueuesRequ
 		res.NextPageToken = page.Next(last)
 	}
 	return res, nil
+}
+
+// countPage counts the executions for a page of ListQueues, unless the caller may see no backlog.
+func (s *Service) countPage(ctx context.Context, after string, limit int, mode query.CountMode) (*query.QueueCounts, error) {
+	switch caller := guard.CallerOf(ctx); {
+	case !caller.MayRead(access.All, access.Any):
+		return &query.QueueCounts{}, nil
+	case !caller.MayRead(access.All, access.All): // hidden queues must not end a small page
+		limit = limits.MaxPageSize
+	}
+	return s.counts.Page(ctx, s.Shards, after, limit+1, mode, s.Clock.NowMS())
 }
 
 func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRequest) (*carillonv1.UpdateQueueResponse, error) {

@@ -20,6 +20,7 @@ type faulty struct {
 	//
 	//	block       keep the runtime from running other code, as far as it can, until the file Target exists
 	//	hang        never return, whatever the SDK does
+	//	subprocess  run the shell command Target, and fail with its error
 	//	unencodable return a value that is not JSON
 	//	throw       throw an exception in a function named explode
 	//	wait        wait for the result of the job Target

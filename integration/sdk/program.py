@@ -4,6 +4,7 @@ import ctypes
 import json
 import os
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -52,6 +53,8 @@ def faulty(name: str, action: str, target: str) -> object:
         case "hang":
             reader, _writer = socket.socketpair()
             reader.recv(1)
+        case "subprocess":
+            subprocess.run(["sh", "-c", target], check=True)
         case "unencodable":
             return object()
         case "throw":

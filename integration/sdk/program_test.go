@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"strconv"
 	"strings"
@@ -51,7 +52,7 @@ func report(e event) { _ = json.NewEncoder(os.Stdout).Encode(e) }
 
 func workUntilSignal(c *client.Client, config client.WorkerConfig) error {
 	signals, hurry := make(chan os.Signal, 2), make(chan struct{})
-	signal.Notify(signals, syscall.SIGTERM)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	go func() { // ends with the process
@@ -93,6 +94,8 @@ func runFaulty(ctx context.Context, c *client.Client, e *client.Execution, f fau
 		return nil, passGate(context.Background(), f.Target)
 	case "hang":
 		select {}
+	case "subprocess":
+		return nil, exec.Command("sh", "-c", f.Target).Run()
 	case "unencodable":
 		return make(chan int), nil
 	case "throw":

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -38,7 +39,11 @@ var scenarios = []struct {
 	{"lost response to a create", func(s scene) { s.produce("enqueue", numberedSteps(3, "text"), loseResponse(create, "")) }},
 	{"lost response to a batch", func(s scene) { s.produce("enqueue-batch", numberedSteps(3, "text"), loseResponse(create, "")) }},
 	{"stale lease", staleLease},
+	{"lease that ends on its way", lateClaimResponse},
 	{"shutdown", shutdown},
+	{"SIGTERM for the process group", func(s scene) { signalForTheGroup(s, syscall.SIGTERM) }},
+	{"SIGINT for the process group", func(s scene) { signalForTheGroup(s, syscall.SIGINT) }},
+	{"subprocess that is killed without a shutdown", subprocessKilled},
 	{"end of the grace period", graceExpires},
 	{"at most once at a shutdown", atMostOnceAtAShutdown},
 	{"at most once at a crash", atMostOnceAtACrash},
@@ -48,6 +53,7 @@ var scenarios = []struct {
 	{"413 for one result", oversizedResult},
 	{"cancellation", cancellation},
 	{"attempt timeout", attemptTimeout},
+	{"timeout of a handler that blocks", blockedAtTheTimeout},
 	{"unknown kind", unknownKind},
 	{"payload that does not fit", unfitPayload},
 	{"failover epoch", failoverEpoch},

@@ -1,10 +1,9 @@
-import { connectFromEnv, durationFromMs, Kind, route, work } from "@carillon-scheduler/client/node";
+import { connectFromEnv, Kind, route, work } from "@carillon-scheduler/client/node";
 import { postgresql } from "@carillon-scheduler/client/sql";
 import pg from "pg";
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-const retry = { maxAttempts: 20, maxDelay: durationFromMs(600_000) };
-const reserve = new Kind<{ item: string }>("reserve", { queue: "orders", retry });
+const reserve = new Kind<{ item: string }>("reserve", { queue: "orders" });
 
 // The order and its job commit together.
 const tx = await pool.connect();

@@ -14,7 +14,7 @@ async def create_invoice(order_id: str, cents: int) -> None:
         session.add(Invoice(order_id=order_id, cents=cents))
 
     async with Session.begin() as session:
-        await carillon.outbox.once_async(session, insert, strict=True)
+        await carillon.outbox.once_async(session, insert)
 
 
 @app.task(name="fulfil")
@@ -86,4 +86,4 @@ async def book(order: str, action: str) -> int:
 
     key = f"refund/{order}" if action == "refund" else None  # two steps can make it
     async with Session.begin() as session:
-        return await carillon.outbox.once_async(session, insert, key=key, strict=True)
+        return await carillon.outbox.once_async(session, insert, key=key)

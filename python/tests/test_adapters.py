@@ -8,7 +8,7 @@ import sys
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, closing, contextmanager, suppress
 
 import databases
 import libraries as lib
@@ -101,7 +101,7 @@ async def test_a_job_commits_and_rolls_back_with_the_transaction(db, caplog):
     assert outbox_size(db) == 1 and not caplog.text
 
 
-@scenario(*all_except(lib.Django, lib.Psycopg2), autocommit=True)
+@scenario(*ALL, autocommit=True)
 async def test_a_job_outside_a_transaction_is_refused(db):
     with pytest.raises(RuntimeError, match="needs a transaction"):
         await db.enqueue(JOB)
@@ -109,13 +109,10 @@ async def test_a_job_outside_a_transaction_is_refused(db):
 
 
 @scenario(lib.Django, lib.Psycopg2, autocommit=True)
-async def test_a_job_outside_a_transaction_warns_where_it_was_always_accepted(db, caplog):
+async def test_a_block_is_a_transaction_in_autocommit_mode_too(db):
     async with db.block():
-        await db.enqueue(JOB, strict=True)
-    with pytest.raises(RuntimeError, match="needs a transaction"):
-        await db.enqueue(JOB, strict=True)
-    await db.enqueue(JOB)
-    assert outbox_size(db) == 2 and caplog.text.count("needs a transaction") == 1
+        await db.enqueue(JOB)
+    assert outbox_size(db) == 1
 
 
 @scenario(*ALL)
@@ -132,7 +129,7 @@ async def test_an_effect_commits_once_until_it_is_pruned(db):
     assert not db.database.query("SELECT id FROM carillon_once")
 
 
-@scenario(*all_except(lib.Psycopg))
+@scenario(*ALL)
 async def test_a_second_call_needs_a_key(db):
     for _ in range(2):
         await db.once(db.effect("debit"))
@@ -143,13 +140,33 @@ async def test_a_second_call_needs_a_key(db):
     assert effects(db) == ["debit", "fee"]
 
 
+@scenario(lib.Custom)
+async def test_a_call_whose_commit_has_failed_may_be_repeated(db, monkeypatch):
+    transaction = db.target.transaction
+
+    @contextmanager
+    def losing_the_response():
+        monkeypatch.undo()
+        with transaction() as handle:
+            yield handle
+        raise ConnectionError
+
+    for _ in range(2):
+        monkeypatch.setattr(db.target, "transaction", losing_the_response)
+        with pytest.raises(ConnectionError):
+            await db.once(db.effect("debit"))
+        assert await db.once(db.effect("debit")) == "debit"
+        redeliver()
+    assert effects(db) == ["debit"]
+
+
 @scenario(lib.Session)
 async def test_each_database_may_have_a_call_without_a_key(db, kind, pytestconfig):
     other = shared_database(kind, pytestconfig, 1)
     for _ in range(2):
         await db.once(db.effect("same"))
         with closing(other.connect()) as connection:
-            carillon.once(connection, lambda cursor: "same", strict=True)
+            carillon.once(connection, lambda cursor: "same")
         for database in (db.database, other):
             database.query("UPDATE carillon_once SET created_at = 1")
         redeliver()

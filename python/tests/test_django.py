@@ -11,6 +11,7 @@ from pathlib import Path
 import databases
 import libraries  # noqa: F401 (It configures Django.)
 import pytest
+from asgiref.sync import async_to_sync
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
@@ -135,6 +136,57 @@ def test_a_task_commits_with_atomic_and_takes_effect_once(project, app):
     assert [project.log().count(f"OSError: signal {result.id} {status}") for status in ("RUNNING", "FAILED", "SUCCESSFUL")] == [3, 2, 1]
 
 
+@pytest.mark.parametrize(
+    "enqueue",
+    [
+        lambda job: job.enqueue(),
+        lambda job: async_to_sync(job.enqueue_async)(),
+        lambda job: job.app.enqueue_many(iter([job]))[0],
+        lambda job: async_to_sync(job.app.enqueue_many_async)([job])[0],
+    ],
+)
+def test_a_job_is_rolled_back_with_atomic(project, app, enqueue):
+    job = carillon.django.job(tasks.echo, [1], queue=project.queue)
+    with suppress(OSError), transaction.atomic():
+        lost = enqueue(job)
+        raise OSError
+    with pytest.raises(RuntimeError, match="rolled back"):
+        lost.result()
+    with transaction.atomic():
+        kept = enqueue(job)
+    assert project.database.query("SELECT idempotency_key FROM carillon_outbox") == [(kept.id,)]
+    direct = enqueue(job)
+    assert [job["id"] for job in jobs_in(app.client, project.queue)] == [direct.id]
+
+
+def test_the_handle_of_a_job_in_the_outbox_finds_that_job(project, app):
+    key = project.queue
+    options = [{}, {"unique_key": key}, {"debounce_key": key}, {"idempotency_key": key}, {"sequence_key": key}, {"id": key}]
+    with transaction.atomic():
+        handles = [carillon.django.job(tasks.echo, [n], queue=key, **more).enqueue() for n, more in enumerate(options)]
+        with pytest.raises(RuntimeError, match="still open"):
+            handles[0].result()
+    with pytest.raises(TimeoutError, match="still in the outbox"):
+        handles[1].result(0)
+    assert not jobs_in(app.client, key)
+    project.start("django", "carillon_relay")
+    project.work()
+    assert [handle.result(HANG)[0] for handle in handles] == list(range(len(options)))
+    assert asyncio.run(handles[1].result_async(HANG))[0] == 1 and asyncio.run(handles[1].state_async()) == "succeeded"
+    assert {handle.id for handle in handles} == {job["id"] for job in jobs_in(app.client, key)}
+
+
+def test_what_cannot_be_rolled_back_is_refused_in_a_transaction(project, app):
+    job = carillon.django.job(tasks.echo, [1], queue=project.queue)
+    with transaction.atomic():
+        for call in (job.enqueue_and_wait, async_to_sync(job.enqueue_and_wait_async), lambda: job.schedule(project.queue, every=60)):
+            with pytest.raises(RuntimeError, match="open transaction of the database 'default'"):
+                call()
+        with pytest.raises(ValueError, match="priority"):
+            job.app.enqueue_many([job, carillon.django.job(tasks.echo, [1], priority=10)])
+    assert not jobs_in(app.client, project.queue) and not project.database.query("SELECT id FROM carillon_outbox")
+
+
 @in_threads_and_processes
 def test_results_report_each_outcome(project, app, mode):
     worker = project.work(mode, "--name=w")
@@ -223,8 +275,8 @@ def test_unknown_tasks_and_arguments_wait_and_nothing_is_imported(project, app, 
     assert not (tmp_path / "imported").exists() and "unlisted" not in sys.modules
 
 
-def test_a_missing_relay_and_parked_rows_are_reported(project):
-    with transaction.atomic():
+def test_a_missing_relay_and_parked_rows_are_reported(project, server):
+    with override_settings(TASKS=backend(addresses=server.address, max_payload_bytes=1 << 20)), transaction.atomic():
         result = project.enqueue(tasks.echo, "x" * (257 << 10))
     assert checks.run_checks(databases=["default"]) == []
     project.database.query("UPDATE carillon_outbox SET created_at = created_at - 30001")
@@ -241,10 +293,10 @@ def test_a_missing_relay_and_parked_rows_are_reported(project):
 
 def test_a_task_that_is_too_large_is_refused_before_the_commit(project, server):
     with transaction.atomic():
-        with pytest.raises(ValueError, match="no server accepts"):
-            project.enqueue(tasks.echo, "x" * 1_500_000)
+        with pytest.raises(ValueError, match="the limit is 262144"):
+            project.enqueue(tasks.echo, "x" * 300_000)
         settings = backend(addresses=server.address, max_payload_bytes=1000)
-        with override_settings(TASKS=settings), pytest.raises(ValueError, match="max_payload_bytes is 1000"):
+        with override_settings(TASKS=settings), pytest.raises(ValueError, match="the limit is 1000"):
             project.enqueue(tasks.echo, "x" * 1000)
     assert not project.database.query("SELECT id FROM carillon_outbox")
 
@@ -330,9 +382,10 @@ def test_a_suspended_task_is_ready_and_has_not_failed(project, app):
     assert f"signal {result.id} READY" in project.log() and "FAILED" not in project.log() and "Suspended" not in project.log()
 
 
-def test_a_durable_call_in_a_transaction_is_an_error(project, app):
+@pytest.mark.parametrize("task", [tasks.sleep_in_transaction, tasks.write_without_autocommit])
+def test_a_durable_call_in_a_transaction_is_an_error(project, app, task):
     project.work()
-    job = app.client.handle(project.enqueue(tasks.sleep_in_transaction).id)
+    job = app.client.handle(project.enqueue(task).id)
     with pytest.raises(carillon.JobFailed, match=r"'write' is inside an open transaction of the database 'default'.*atomic"):
         job.result(HANG)
     assert job.journal() == []

@@ -403,7 +403,7 @@ def test_once_applies_each_step_once(app, work, cleanup):
     applied, failures = [], iter([True, False])
 
     def write(fails):
-        carillon.once(database, lambda cursor: applied.append(current().durable_key()), strict=True)
+        carillon.once(database, lambda cursor: applied.append(current().durable_key()))
         if fails:
             raise OSError
 

@@ -1,4 +1,4 @@
-import contextvars
+import json
 import subprocess
 import threading
 import uuid
@@ -7,12 +7,13 @@ from contextlib import closing
 from dataclasses import make_dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
+from pathlib import Path
 
 import databases
 import psycopg.rows
 import pymysql.cursors
 import pytest
-from support import HANG, binary, eventually, jobs_in
+from support import HANG, binary, eventually, execution_of, jobs_in
 
 import carillon
 from carillon import outbox
@@ -32,13 +33,23 @@ def connection(database):
         yield connection
 
 
+def deliver(id, fencing=1):
+    lease = {"executionId": id, "jobId": "j", "tenant": "t", "queue": "q", "attempt": 1, "maxAttempts": 1, "fencingNumber": fencing}
+    return carillon.execution.running.set(carillon.Execution({**lease, "nominalTime": "2026-01-01T00:00:00Z"}))
+
+
 @pytest.fixture
 def delivery():
     """Makes the test look like a running task."""
-    lease = {"executionId": uuid.uuid4().hex, "jobId": "j", "tenant": "t", "queue": "q", "attempt": 1, "maxAttempts": 1}
-    token = carillon.execution.running.set(carillon.Execution({**lease, "nominalTime": "2026-01-01T00:00:00Z"}))
+    token = deliver(uuid.uuid4().hex)
     yield
     carillon.execution.running.reset(token)
+
+
+def once_again(connection, function):
+    """Calls once in a new delivery of the running execution."""
+    deliver(carillon.current().id, carillon.current().fencing + 1)
+    return carillon.once(connection, function)
 
 
 def effect(name, result=None):
@@ -82,15 +93,16 @@ def test_a_committed_job_is_relayed_and_takes_effect_once(database, connection, 
 
 
 def test_racing_deliveries_get_the_same_result(database, connection, delivery):
-    together = threading.Barrier(4)
+    id, together = carillon.current().id, threading.Barrier(4)
 
-    def deliver(number):
+    def race(number):
+        deliver(id, number)
         with closing(database.connect()) as own:
             together.wait(HANG)
             return carillon.once(own, effect(number, number))
 
     with ThreadPoolExecutor(4) as pool:
-        deliveries = [pool.submit(contextvars.copy_context().run, deliver, number) for number in range(4)]
+        deliveries = [pool.submit(race, number) for number in range(4)]
     [winner] = effects(database)
     assert [future.result() for future in deliveries] == [int(winner)] * 4
 
@@ -103,7 +115,7 @@ def test_a_failure_commits_nothing(database, connection, delivery):
     largest = "x" * ((256 << 10) - len('""'))
     with pytest.raises(carillon.NonRetryable, match="256 KiB"):
         carillon.once(connection, effect("too large", largest + "x"))
-    assert carillon.once(connection, effect("largest", largest)) == carillon.once(connection, effect("again")) == largest
+    assert carillon.once(connection, effect("largest", largest)) == once_again(connection, effect("again")) == largest
     assert effects(database) == ["largest"]
 
 
@@ -128,7 +140,7 @@ def test_autocommit_and_dictionary_rows_work(database, connection, delivery):
     with closing(database.connect(**options)) as own:
         with pytest.raises(OSError):
             carillon.once(own, effect("raised", OSError()))
-        assert [carillon.once(own, charge) for _ in range(2)] == [Decimal("0.10")] * 2
+        assert [once_again(own, charge) for _ in range(2)] == [Decimal("0.10")] * 2
     assert effects(database) == ["charged"]
 
 
@@ -185,9 +197,14 @@ def test_the_first_delivery_returns_what_later_ones_do(database, connection, del
     def mistyped(cursor) -> int:
         return effect("mistyped", "text")(cursor)
 
+    def pair(cursor) -> tuple[int, dict[int, int]]:
+        return effect("pair", (1, {2: 3}))(cursor)
+
     with pytest.raises(carillon.NonRetryable, match="must be int"):
         carillon.once(connection, mistyped)
-    assert [carillon.once(connection, effect("pair", (1, {2: 3}))) for _ in range(2)] == [[1, {"2": 3}]] * 2
+    with pytest.raises(carillon.NonRetryable, match="would arrive as list"):
+        carillon.once(connection, effect("undeclared", (1, 2)))
+    assert [once_again(connection, pair) for _ in range(2)] == [(1, {2: 3})] * 2
     assert effects(database) == ["pair"]
 
 
@@ -208,7 +225,7 @@ def test_mistakes_are_refused_before_the_insert(connection, app):
                 outbox.enqueue(connection, app.job("a", **{field: name}))
     with pytest.raises(ValueError, match="the relay sets it"):
         outbox.enqueue(connection, app.job("a", idempotency_key="k", create_before=datetime.now(timezone.utc)))
-    with pytest.raises(ValueError, match="no server accepts"):
+    with pytest.raises(ValueError, match="the payload has"):
         outbox.enqueue(connection, app.job("a", "x" * (3 << 20)))
     with pytest.raises(TypeError, match=r"connection, not \w*Cursor"):
         outbox.enqueue(connection.cursor(), app.job("a"))
@@ -244,14 +261,26 @@ def test_pruning_deletes_only_old_records(database, connection):
     assert database.query("SELECT fencing FROM carillon_once") == [(2,)]
 
 
-def test_a_second_call_without_a_key_warns_unless_it_is_strict(database, connection, delivery, caplog):
-    assert carillon.once(connection, effect("debit", 1)) == 1
-    assert not caplog.text
-    assert carillon.once(connection, effect("credit", 2)) == 1
-    assert "once was called again without a key" in caplog.text
-    with pytest.raises(carillon.NonRetryable, match="once was called again without a key"):
-        carillon.once(connection, effect("credit"), strict=True)
+def test_a_second_call_without_a_key_fails_in_every_delivery(database, connection, delivery):
+    for _ in range(2):
+        assert once_again(connection, effect("debit", 1)) == 1
+        with pytest.raises(carillon.NonRetryable, match="once was called again without a key"):
+            carillon.once(connection, effect("credit", 2))
     assert effects(database) == ["debit"]
+
+
+def test_a_loop_without_keys_makes_a_dead_letter(database, connection, app, work):
+    @app.task
+    def pay() -> None:
+        with closing(database.connect()) as own:
+            for name in "ab":
+                carillon.once(own, effect(f"{name}{carillon.current().attempt}"))
+
+    work(app)
+    job = pay.enqueue()
+    with pytest.raises(carillon.JobFailed, match="give each call its own key"):
+        job.result(HANG)
+    assert effects(database) == ["a1"] and len(execution_of(app.client, job)["attempts"]) == 1
 
 
 def test_stop_iteration_reaches_the_caller(connection, delivery):
@@ -295,24 +324,28 @@ def pairs(count):
 )
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
 def test_enqueue_agrees_with_the_server_at_each_limit(connection, app, limit, make):
-    outbox.enqueue(connection, make(app, limit), max_payload_bytes=256 << 10)
-    with pytest.raises(ValueError, match=r"limit is|max_payload_bytes is"):
-        outbox.enqueue(connection, make(app, limit + 1), max_payload_bytes=256 << 10)
+    outbox.enqueue(connection, make(app, limit))
+    with pytest.raises(ValueError, match="limit is"):
+        outbox.enqueue(connection, make(app, limit + 1))
     with pytest.raises(carillon.CarillonError):
         make(app, limit + 1).enqueue()
     make(app, limit).enqueue()
 
 
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-def test_without_a_limit_a_payload_warns_above_the_default_and_fails_above_the_largest(connection, app, queue, caplog):
-    outbox.enqueue(connection, app.job(queue, "x" * ((256 << 10) - 2)))
+def test_enqueue_agrees_with_the_server_on_options_and_steps(connection, app):
+    for field, valid, invalid in json.loads((Path(__file__).parents[2] / "client/sqljobs/testdata/limits.json").read_text()):
+        outbox.enqueue(connection, carillon.Job(app, valid, None, None))
+        with pytest.raises(ValueError, match=field):
+            outbox.enqueue(connection, carillon.Job(app, invalid, None, None))
+
+
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+def test_a_payload_above_the_default_limit_is_refused_unless_the_limit_is_raised(connection, app, queue):
+    with pytest.raises(ValueError, match=r"300002 bytes, and the limit is 262144.*set max_payload_bytes"):
+        outbox.enqueue(connection, app.job(queue, "x" * 300_000))
     outbox.enqueue(connection, largest := app.job(queue, "x" * ((1 << 20) - 2)), max_payload_bytes=1 << 20)
-    assert not caplog.text
-    outbox.enqueue(connection, largest)
-    assert "set max_payload_bytes" in caplog.text
-    with pytest.raises(ValueError, match="1048577 bytes, but no server accepts"):
-        outbox.enqueue(connection, app.job(queue, "x" * ((1 << 20) - 1)))
-    with pytest.raises(ValueError, match="4 bytes, but max_payload_bytes is 3"):
+    with pytest.raises(ValueError, match="4 bytes, and the limit is 3"):
         outbox.enqueue(connection, app.workflow(app.step("a", payload="xx")), max_payload_bytes=3)
     for limit in (0, (1 << 20) + 1, "1"):
         with pytest.raises(ValueError, match="max_payload_bytes must be"):

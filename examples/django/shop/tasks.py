@@ -12,4 +12,4 @@ def create_invoice(order_id: str, cents: int) -> None:
     def insert(cursor: object) -> None:
         Invoice.objects.create(order_id=order_id, cents=cents)
 
-    carillon.once(connection, insert, strict=True)
+    carillon.once(connection, insert)

@@ -19,8 +19,12 @@ def _connections() -> list[Any]:
 
 
 def open_transaction() -> str | None:
-    """Returns the alias of a database for which this thread is inside atomic()."""
-    return next((str(connection.alias) for connection in _connections() if connection.in_atomic_block), None)
+    """Returns the alias of a database for which this thread is inside atomic(), or has turned autocommit off."""
+    for connection in _connections():
+        is_manual = connection.connection is not None and not connection.autocommit and connection.settings_dict["AUTOCOMMIT"]
+        if connection.in_atomic_block or is_manual:
+            return str(connection.alias)
+    return None
 
 
 def check_at_next_use() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 import weakref
 from collections.abc import Awaitable, Callable, Sequence
@@ -10,12 +9,11 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from . import _hints, _round_trip, _values
+from ._databases import step_writes
 from ._databases.base import AsyncAdapter
 from ._durable.calls import FunctionCall, enclosing_run
 from ._wire import MAX_RESULT, Duration, seconds
 from .execution import Execution, NonRetryable, running
-
-log = logging.getLogger("carillon.outbox")
 
 _ROLLED_BACK = "the transaction of once was rolled back while the function was running"
 _MAX_KEY_BYTES = 512 - len("key/")
@@ -69,7 +67,7 @@ _histories: weakref.WeakKeyDictionary[Execution | FunctionCall, _History] = weak
 class Once:
     """One call of once. The function is only read for its return annotation."""
 
-    def __init__(self, adapter: AsyncAdapter, function: Callable[[Any], Any], key: str | None, strict: bool | None) -> None:
+    def __init__(self, adapter: AsyncAdapter, function: Callable[[Any], Any], key: str | None) -> None:
         if (execution := running.get(None)) is None:
             advice = "in a test, enqueue it with the fixture carillon_server or Django's immediate backend"
             raise RuntimeError(f"no task is running here: once works only in a task that was enqueued; {advice}")
@@ -83,7 +81,7 @@ class Once:
         if step and key is None:
             key = step.key()
         self._marker = execution.id if key is None else f"key/{key}"
-        self._strict = adapter._strict_once if strict is None else strict
+        self._replayed: Sequence[Any] | None = None
         self._fatal: NonRetryable | None = None
 
     async def run(self, call: Callable[[Any], Awaitable[object]]) -> Any:
@@ -103,11 +101,14 @@ class Once:
         except BaseException:
             if is_applied:
                 written.remove(adapter)
+            if self._replayed:  # The task may repeat a call that has failed.
+                self._history.replayed.remove(self._replayed)
             if self._fatal:  # Rolling back to a savepoint that no longer exists raises another error, which would be retried.
                 raise self._fatal from self._fatal.__cause__
             raise
         if not is_applied:  # The block has swallowed an exception, such as psycopg.Rollback.
             raise RuntimeError(_ROLLED_BACK)
+        step_writes.note(adapter._open_transaction)
         return result
 
     async def _apply(self, call: Callable[[Any], Awaitable[object]], handle: object) -> Any:
@@ -144,11 +145,12 @@ class Once:
                 f"the function of once committed by itself and did not finish, or called once again; check its changes and {name}"
             )
         if identity in self._history.replayed or (self._history.written and identity[0] == self._execution.fencing):
-            problem = "once was called again without a key in the same attempt, so its function did not run; give each call its own key"
-            if self._strict:
-                raise NonRetryable(problem)
-            log.warning("%s (job %s; strict=True makes this an error)", problem, self._execution.job_id)
+            raise NonRetryable(
+                "once was called again without a key in the same attempt or step, and cannot apply a second function; "
+                "make all changes in one call, or give each call its own key"
+            )
         result = _decode_result(stored, self._hint)
+        self._replayed = identity
         self._history.replayed.append(identity)
         return result
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
-from . import _values
+from . import _framework, _values
 from ._settings import ClientOptions
 from ._signature import Signature
 from ._tracing import with_trace
@@ -41,23 +41,30 @@ class Job(Generic[R_co]):
     create_before: datetime | None = field(default=None, repr=False)
 
     def enqueue(self) -> JobHandle[R_co]:
-        return self.app.client.enqueue(self)
+        """With the app of Django's backend, a job that is enqueued inside atomic() commits and rolls back with it."""
+        handles = _framework.transactions.enqueue(self.app.client, [self])
+        return handles[0] if handles else self.app.client.enqueue(self)
 
     async def enqueue_async(self) -> JobHandle[R_co]:
-        return await self.app.client.aio.enqueue(self)
+        handles = await _framework.transactions.from_async(_framework.transactions.enqueue, self.app.client, [self])
+        return handles[0] if handles else await self.app.client.aio.enqueue(self)
 
     def enqueue_and_wait(self, timeout: Duration | None = None) -> R_co:
         """Enqueues the job and returns its result, as AsyncClient.enqueue_and_wait describes."""
+        _framework.transactions.refuse(self.app.client, "enqueue_and_wait")
         return self.app.client.enqueue_and_wait(self, timeout)
 
     async def enqueue_and_wait_async(self, timeout: Duration | None = None) -> R_co:
+        await _framework.transactions.from_async(_framework.transactions.refuse, self.app.client, "enqueue_and_wait_async")
         return await self.app.client.aio.enqueue_and_wait(self, timeout)
 
     def schedule(self, id: str, **recurrence: Unpack[Recurrence]) -> None:
         """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
+        _framework.transactions.refuse(self.app.client, "schedule")
         self.app.client.schedule(id, self, **recurrence)
 
     async def schedule_async(self, id: str, **recurrence: Unpack[Recurrence]) -> None:
+        await _framework.transactions.from_async(_framework.transactions.refuse, self.app.client, "schedule_async")
         await self.app.client.aio.schedule(id, self, **recurrence)
 
     def _as_child(self) -> Message:
@@ -199,7 +206,10 @@ class App:
 
     def enqueue_many(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each."""
-        return self.client.enqueue_many(jobs)
+        jobs = list(jobs)
+        return _framework.transactions.enqueue(self.client, jobs) or self.client.enqueue_many(jobs)
 
     async def enqueue_many_async(self, jobs: Iterable[Job[R]]) -> list[JobHandle[R]]:
-        return await self.client.aio.enqueue_many(jobs)
+        jobs = list(jobs)
+        handles = await _framework.transactions.from_async(_framework.transactions.enqueue, self.client, jobs)
+        return handles or await self.client.aio.enqueue_many(jobs)

@@ -12,11 +12,11 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar, cast
 
-from ._databases import for_async, for_blocking
+from ._databases import for_async, for_blocking, step_writes
 from ._databases.base import Adapter, AsyncAdapter
 from ._databases.bridge import run_inline
 from ._limits import check_job
-from ._once import Once, is_key, log, prune
+from ._once import Once, is_key, prune
 from ._tracing import with_trace
 from ._wire import Duration
 from .app import Job
@@ -35,28 +35,25 @@ class Connection(Protocol):
     def cursor(self) -> Any: ...
 
 
-def enqueue(
-    connection: object, job: Job[Any], *, sequence_key: str | None = None, strict: bool | None = None, max_payload_bytes: int | None = None
-) -> None:
+def enqueue(connection: object, job: Job[Any], *, sequence_key: str | None = None, max_payload_bytes: int | None = None) -> None:
     """Adds a job to the connection's transaction. After the commit, `carillon outbox run` enqueues it.
 
     Rows with the same sequence_key are enqueued in order. It defaults to the job's own sequence key, which also makes them run in order.
-    Outside a transaction, it raises RuntimeError if strict, and otherwise logs a warning and commits the job by itself.
-    strict defaults to true, except with Django, psycopg 2 and unknown DB-API drivers.
+    Outside a transaction, it raises RuntimeError.
 
-    Set max_payload_bytes to the server's --max-payload-bytes, so that a larger job raises ValueError instead of being parked after the
-    commit. Without it, a payload above 1 MiB, which no server accepts, is refused, and one above the default of 256 KiB logs a warning.
+    A job that exceeds the server's limits, or whose options or steps contradict each other, raises ValueError. If the server's
+    --max-payload-bytes is not the default of 256 KiB, pass it as max_payload_bytes.
     """
-    run_inline(_insert(for_blocking(connection, joins=True), _row(job, sequence_key, max_payload_bytes), strict))
+    run_inline(_insert(for_blocking(connection, joins=True), _row(job, sequence_key, max_payload_bytes)))
 
 
 async def enqueue_async(
-    connection: object, job: Job[Any], *, sequence_key: str | None = None, strict: bool | None = None, max_payload_bytes: int | None = None
+    connection: object, job: Job[Any], *, sequence_key: str | None = None, max_payload_bytes: int | None = None
 ) -> None:
-    await _insert(for_async(connection, joins=True), _row(job, sequence_key, max_payload_bytes), strict)
+    await _insert(for_async(connection, joins=True), _row(job, sequence_key, max_payload_bytes))
 
 
-def once(connection: object, function: Callable[[Any], R], *, key: str | None = None, strict: bool | None = None) -> R:
+def once(connection: object, function: Callable[[Any], R], *, key: str | None = None) -> R:
     """Calls function in a transaction, unless an earlier delivery of the running execution has committed it.
 
     The function receives the session or connection with SQLAlchemy and asyncpg, and otherwise a cursor. Inside a transaction block,
@@ -66,8 +63,7 @@ def once(connection: object, function: Callable[[Any], R], *, key: str | None = 
     With a key, the function commits once for that key, whichever job calls it. In a durable step, it defaults to the step's key.
     The function must neither commit nor roll back, and its effects outside the transaction can repeat.
 
-    A second call without a key in one attempt does not call its function. It raises NonRetryable if strict, and otherwise logs a warning
-    and returns the first call's result. strict defaults to true, except with sqlite3, PyMySQL and blocking psycopg 3.
+    A second call without a key in one attempt or step raises NonRetryable. A call that has failed may be repeated.
     """
 
     async def call(handle: object) -> object:
@@ -76,17 +72,15 @@ def once(connection: object, function: Callable[[Any], R], *, key: str | None = 
             raise NonRetryable("once cannot run an async function; use once_async with an async connection, or a plain function")
         return result
 
-    return cast(R, run_inline(Once(for_blocking(connection), function, key, strict).run(call)))
+    return cast(R, run_inline(Once(for_blocking(connection), function, key).run(call)))
 
 
-async def once_async(
-    connection: object, function: Callable[[Any], Awaitable[R]], *, key: str | None = None, strict: bool | None = None
-) -> R:
+async def once_async(connection: object, function: Callable[[Any], Awaitable[R]], *, key: str | None = None) -> R:
     async def call(handle: object) -> object:
         result = function(handle)
         return await result if inspect.isawaitable(result) else result
 
-    return cast(R, await Once(for_async(connection), function, key, strict).run(call))
+    return cast(R, await Once(for_async(connection), function, key).run(call))
 
 
 def prune_once(connection: object, age: Duration) -> int:
@@ -102,13 +96,14 @@ async def prune_once_async(connection: object, age: Duration) -> int:
     return await prune(for_async(connection), age)
 
 
-async def _insert(adapter: AsyncAdapter, row: tuple[str | None, ...], strict: bool | None) -> None:
+async def _insert(adapter: AsyncAdapter, row: tuple[str | None, ...]) -> None:
     if await adapter.autocommits():
-        problem = "the outbox needs a transaction, but the connection is in autocommit mode and has none open; begin one"
-        if adapter._strict_enqueue if strict is None else strict:
-            raise RuntimeError(problem)
-        log.warning("%s (the job commits by itself; strict=True makes this an error)", problem)
+        raise RuntimeError(
+            "the outbox needs a transaction, but it was given a pool, or a connection in autocommit mode that has none open; "
+            "begin one, or call the job's enqueue method"
+        )
     await adapter.execute("INSERT INTO carillon_outbox (job, idempotency_key, sequence_key) VALUES (%s, %s, %s)", row)
+    step_writes.note(adapter._open_transaction)
 
 
 def _row(job: Job[Any], sequence_key: str | None, max_payload_bytes: int | None) -> tuple[str | None, ...]:
@@ -123,8 +118,6 @@ def _row(job: Job[Any], sequence_key: str | None, max_payload_bytes: int | None)
     if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):
         raise ValueError("idempotency_key must have 1 to 128 printable ASCII characters")
     if (own_key := job.spec.get("sequenceKey")) is not None:
-        if not is_key(own_key, 128):
-            raise ValueError("the job's sequence_key must be a string of 1 to 128 bytes of UTF-8 without NUL characters")
         if sequence_key not in (None, own_key):
             raise ValueError(f"sequence_key differs from the job's own, {own_key!r}; leave it out")
         sequence_key = own_key

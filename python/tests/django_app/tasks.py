@@ -78,6 +78,12 @@ def sleep_in_transaction():
 
 
 @task
+def write_without_autocommit():
+    transaction.set_autocommit(False)
+    carillon.current().run("write", lambda: connection.cursor().execute("INSERT INTO effects VALUES ('step')") and None)
+
+
+@task
 def approve():
     job = carillon.current()
     for name in "ab":

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from . import dbapi
 from .async_drivers import Asyncpg, AsyncPsycopg
 from .base import Adapter, AsyncAdapter, packages_of
 from .bridge import Inline
+
+
+def begin_attempt() -> None:
+    """Is called in the attempt's own context."""
+    if not getattr(sys.modules.get("sqlalchemy"), "__version__", "1.").startswith("1."):
+        from . import sqlalchemy_writes
+
+        sqlalchemy_writes.begin_attempt()
 
 
 def for_blocking(connection: object, *, joins: bool = False) -> AsyncAdapter:

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, nullcontext
 from typing import Any
 
 from .base import AsyncAdapter, cannot_join, values_of
-from .dbapi import psycopg_in_block, psycopg_in_transaction
+from .dbapi import psycopg_in_block, psycopg_in_transaction, psycopg_open_transaction
 
 
 class AsyncPsycopg(AsyncAdapter):
@@ -29,6 +29,9 @@ class AsyncPsycopg(AsyncAdapter):
 
     def _autocommits_after_rollback(self) -> bool:
         return bool(self._connection.autocommit)
+
+    def _open_transaction(self) -> str | None:
+        return psycopg_open_transaction(self._connection)
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Any]:
@@ -56,6 +59,9 @@ class Asyncpg(AsyncAdapter):
 
     async def autocommits(self) -> bool:
         return self._is_pool or not self._connection.is_in_transaction()
+
+    def _open_transaction(self) -> str | None:
+        return "asyncpg's transaction" if self._connection.is_in_transaction() else None  # A released connection raises an exception.
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[Any]:

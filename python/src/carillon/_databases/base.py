@@ -14,13 +14,13 @@ class Traits:
     dialect: str
     """One of "postgresql", "mysql" and "sqlite"."""
 
-    # The defaults of strict. They are false for connections that were accepted before the option existed.
-    _strict_once = True
-    _strict_enqueue = True
-
     def _autocommits_after_rollback(self) -> bool:
         """Reports whether statements may commit by themselves once the transaction has been rolled back behind the library's back."""
         return True
+
+    def _open_transaction(self) -> str | None:
+        """Describes the connection's open transaction. It returns None if a pool may have passed the connection on to another task."""
+        return None
 
 
 class Adapter(Traits, ABC):

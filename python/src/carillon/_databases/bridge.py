@@ -18,8 +18,6 @@ class Bridge(AsyncAdapter):
     def __init__(self, adapter: Adapter) -> None:
         self._adapter = adapter
         self.dialect = adapter.dialect
-        self._strict_once = adapter._strict_once
-        self._strict_enqueue = adapter._strict_enqueue
 
     @abstractmethod
     async def call(self, function: Callable[..., R], *args: object) -> R: ...
@@ -38,6 +36,9 @@ class Bridge(AsyncAdapter):
 
     def _autocommits_after_rollback(self) -> bool:
         return self._adapter._autocommits_after_rollback()
+
+    def _open_transaction(self) -> str | None:
+        return self._adapter._open_transaction()
 
 
 class _Block:

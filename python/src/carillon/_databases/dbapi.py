@@ -48,6 +48,11 @@ def psycopg_in_block(connection: Any) -> bool:
     return bool(connection.autocommit and getattr(connection, "_num_transactions", 0))
 
 
+def psycopg_open_transaction(connection: Any) -> str | None:
+    is_own = getattr(connection, "_pool", None) is None and psycopg_in_transaction(connection)
+    return f"psycopg's transaction on the database {connection.info.dbname!r}" if is_own else None
+
+
 class CursorAdapter(Adapter):
     """Runs statements through cursors."""
 
@@ -72,7 +77,6 @@ class CursorAdapter(Adapter):
 
 class _UnknownDriver(CursorAdapter):
     dialect = ""
-    _strict_enqueue = False
 
     def autocommits(self) -> bool:
         return in_autocommit_mode(self._connection) and not getattr(self._connection, "in_transaction", False)
@@ -82,8 +86,6 @@ class _UnknownDriver(CursorAdapter):
 
 
 class _Driver(CursorAdapter):
-    _strict_once = False
-
     def __init__(self, connection: Any, unwrapped: Any) -> None:
         super().__init__(connection)
         self._unwrapped = unwrapped
@@ -119,6 +121,10 @@ class _SQLite(_Driver):
     def autocommits(self) -> bool:
         return sqlite_autocommits(self._unwrapped)
 
+    def _open_transaction(self) -> str | None:
+        is_own = self._connection is self._unwrapped and not self._is_always_in_transaction()
+        return "sqlite3's transaction" if is_own and self._unwrapped.in_transaction else None
+
     def _is_always_in_transaction(self) -> bool:
         return getattr(self._unwrapped, "autocommit", None) is False
 
@@ -148,6 +154,9 @@ class _Psycopg(_Driver):
     def _in_transaction(self) -> bool:
         return psycopg_in_transaction(self._unwrapped)
 
+    def _open_transaction(self) -> str | None:
+        return psycopg_open_transaction(self._unwrapped) if self._connection is self._unwrapped else None
+
     def _autocommits_after_rollback(self) -> bool:
         return bool(self._unwrapped.autocommit)
 
@@ -165,11 +174,12 @@ class _Psycopg(_Driver):
 
 class _Psycopg2(_Psycopg):
     _joinable_block = ""
-    _strict_once = True
-    _strict_enqueue = False
 
     def _autocommits_after_rollback(self) -> bool:
         return True  # The driver does not notice it, and begins no new transaction.
+
+    def _open_transaction(self) -> None:
+        return None  # Its pools do not mark their connections.
 
     def _in_transaction(self) -> bool:
         if self._unwrapped.autocommit and not super()._in_transaction():

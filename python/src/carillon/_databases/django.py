@@ -12,8 +12,6 @@ from .dbapi import CursorAdapter
 
 
 class Django(CursorAdapter):
-    _strict_enqueue = False
-
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
         self.dialect = connection.vendor

@@ -29,6 +29,13 @@ def adapt(target: Any, joins: bool) -> Adapter | AsyncAdapter:
     raise TypeError(f"the outbox and once need a session or an open connection of SQLAlchemy, not {type(target).__name__}")
 
 
+def autocommits(dialect: str, pooled: Any) -> bool:
+    """Reports whether a statement would commit by itself on a connection of SQLAlchemy's pool."""
+    if dialect == "sqlite":
+        return sqlite_autocommits(pooled.driver_connection)
+    return in_autocommit_mode(pooled.dbapi_connection) or in_autocommit_mode(pooled.driver_connection)
+
+
 def _choose_bind(session: Session, joins: bool) -> Engine | Connection:
     """Returns the database of the outbox, for a session that has no default bind.
 
@@ -65,10 +72,7 @@ class _Blocking(Adapter):
         return values_of(self._run(sql, parameters).first())
 
     def autocommits(self) -> bool:
-        pooled = self._pooled_connection()
-        if self.dialect == "sqlite":
-            return sqlite_autocommits(pooled.driver_connection)
-        return in_autocommit_mode(pooled.dbapi_connection) or in_autocommit_mode(pooled.driver_connection)
+        return autocommits(self.dialect, self._pooled_connection())
 
     def _autocommits_after_rollback(self) -> bool:
         return self.dialect != "mysql"  # There, the server itself has autocommit turned off.

@@ -59,10 +59,9 @@ class TaskBackend(BaseTaskBackend):
         identity: Options = {"id": id, "idempotency_key": id, "headers": {ENQUEUED_HEADER: now.astimezone().isoformat()}}
         job = make_job(self.app, task, args, kwargs, identity)
         if connection := self._transaction():
-            with _sqlite.explaining_locks(connection):
-                outbox.enqueue(connection, job, strict=True, max_payload_bytes=config_of(self.alias).max_payload_bytes)
+            self._insert(connection, job)
         else:
-            job.enqueue()
+            self.app.client.enqueue(job)
         result = _results.new_result(self.alias, id, task, args, kwargs, now)
         task_enqueued.send(type(self), task_result=result)
         return result
@@ -86,15 +85,14 @@ class TaskBackend(BaseTaskBackend):
         except ImproperlyConfigured as error:
             yield checks.Error(str(error), id="carillon.E002")
 
+    def _insert(self, connection: Any, job: Job[Any]) -> None:
+        with _sqlite.explaining_locks(connection):
+            outbox.enqueue(connection, job, max_payload_bytes=config_of(self.alias).max_payload_bytes)
+
     def _transaction(self) -> Any:
         """Returns the connection with whose transaction a task must commit, or None."""
-        databases = config_of(self.alias).databases
-        active = [
-            connection.alias
-            for connection in connections.all(initialized_only=True)
-            if connection.in_atomic_block or (connection.connection is not None and not connection.autocommit)
-        ]
-        for alias in databases:
+        active = open_transactions()
+        for alias in config_of(self.alias).databases:
             if alias in active:
                 return connections[alias]
         if active:
@@ -143,6 +141,15 @@ class TaskBackend(BaseTaskBackend):
         return None
 
 
+def open_transactions() -> list[str]:
+    """Returns the aliases of the databases on which this thread's statements do not commit by themselves."""
+    return [
+        connection.alias
+        for connection in connections.all(initialized_only=True)
+        if connection.in_atomic_block or (connection.connection is not None and not connection.autocommit)
+    ]
+
+
 def backend_named(alias: str) -> TaskBackend:
     if not isinstance(backend := task_backends[alias], TaskBackend):
         raise ImproperlyConfigured(f"TASKS[{alias!r}]['BACKEND'] must be 'carillon.django.TaskBackend'")
@@ -150,7 +157,7 @@ def backend_named(alias: str) -> TaskBackend:
 
 
 def job(task: Task, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None, **options: Unpack[Options]) -> Job[Any]:
-    """Prepares a call of a Django task as a Job, which can have any option, be scheduled, or be passed to outbox.enqueue."""
+    """Prepares a call of a Django task as a Job, which can have any option or be scheduled. Its enqueue follows atomic()."""
     if not isinstance(args, list | tuple):
         raise TypeError(f"args must be a list or tuple of the task's arguments, not {type(args).__name__}")
     return make_job(backend_named(task.backend).app, task, args, kwargs or {}, options)

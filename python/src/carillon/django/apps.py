@@ -1,6 +1,7 @@
 from django.apps import AppConfig
 
-from . import _immediate
+from .. import _framework
+from . import _immediate, _transactions
 
 
 class CarillonConfig(AppConfig):
@@ -9,3 +10,4 @@ class CarillonConfig(AppConfig):
 
     def ready(self) -> None:
         _immediate.connect()
+        _framework.transactions = _transactions.Transactions()

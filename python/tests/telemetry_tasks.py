@@ -47,6 +47,20 @@ def log_in(password: str) -> None:
 
 
 @app.task
+def leak(card: str) -> None:
+    class Local(LookupError):
+        pass
+
+    for name in ("shop", "cards", "ignored"):
+        logging.getLogger(name).warning("%s has %s", name, "nothing" if name == "shop" else card)
+    sentry_sdk.add_breadcrumb({"message": card}, {"is_secret": True})
+    if card == "expected":
+        raise Local(card)
+    sentry_sdk.capture_message("the task's own event")
+    raise OSError("declined")
+
+
+@app.task
 def succeed_when_stopped() -> None:
     open("started", "w").close()
     carillon.current().cancelled.wait()

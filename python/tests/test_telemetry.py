@@ -145,6 +145,45 @@ def test_an_argument_that_sentry_filters_is_in_no_other_frame(app, start_worker,
     assert "hunter2" not in json.dumps(event)
 
 
+FILTERING_SCRIPT = """
+import carillon, sentry_sdk
+from sentry_sdk.integrations import logging
+from telemetry_tasks import app
+
+def before_breadcrumb(crumb, hint):
+    is_secret = hint.get("is_secret") or ("log_record" in hint and hint["log_record"].name == "cards")
+    return None if is_secret else crumb | {{"category": "filtered"}}
+
+if __name__ == "__main__":
+    # Sentry 2.70 has replaced the option.
+    without_variables = {{"data_collection": {{"stack_frame_variables": False}}}}
+    if "data_collection" not in sentry_sdk.consts.DEFAULT_OPTIONS:
+        without_variables = {{"include_local_variables": False}}
+    getattr(logging, "ignore_logger_for_events", logging.ignore_logger)("ignored")
+    sentry_sdk.init(
+        "http://key@{address}/1", release="v1", auto_enabling_integrations=False, _experiments={{"transport_compression_algo": "gzip"}},
+        before_breadcrumb=before_breadcrumb, ignore_errors=[LookupError], **{options},
+    )
+    carillon.Worker(app, {mode}).run()
+"""
+
+
+@pytest.mark.parametrize("mode", ["concurrency=1", "processes=1"])
+@pytest.mark.parametrize(
+    "options", ["dict(without_variables, attach_stacktrace=True)", "dict(custom_repr=lambda value: 'hidden', attach_stacktrace=False)"]
+)
+def test_the_filters_of_the_main_script_apply_to_everything_that_is_sent(app, python, tmp_path, collector, mode, options):
+    (tmp_path / "main.py").write_text(FILTERING_SCRIPT.format(address=collector.address, mode=mode, options=options))
+    jobs = [app.job("leak", {"card": card}, retry=ONE_ATTEMPT).enqueue() for card in ("visa-4242", "visa-4343", "expected")]
+    finish(python("main.py"), jobs)
+    assert [len(collector.events_of(job)) for job in jobs] == [2, 2, 0]
+    assert "visa-4" not in json.dumps(collector.events)
+    for event in collector.events:
+        crumbs = [(crumb["category"], crumb["message"]) for crumb in event["breadcrumbs"]["values"] if "has" in crumb.get("message", "")]
+        assert crumbs == [("filtered", "shop has nothing")]
+    assert len({event["contexts"]["trace"]["trace_id"] for event in collector.events}) == 2
+
+
 def test_a_success_is_kept_if_its_process_is_killed_while_it_exports_spans(app, start_worker, collector, tmp_path):
     setup = OPENTELEMETRY.format(address=collector.address) + "import os\nprovider.force_flush = lambda _: os.kill(os.getpid(), 9)"
     worker = start_worker(setup, "--processes=1", "--grace=0")

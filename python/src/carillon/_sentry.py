@@ -7,21 +7,25 @@ breadcrumbs, and the worker holds it until the server has responded. The worker'
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
 import pickle
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
+from . import _sentry_copies as _copies
 from ._wire import Message
 
 log = logging.getLogger("carillon.worker")
 
 _MECHANISM = {"type": "carillon", "handled": False}
-_SHARED_OPTIONS = ("include_local_variables", "include_source_context", "max_value_length", "max_breadcrumbs", "send_default_pii")
-"""The options that apply while an event is prepared."""
+_WORKER_OPTIONS = ("dsn", "spotlight", "release", "environment", "server_name", "transport", "before_send", "before_breadcrumb")
+"""The options that a task process never takes from the worker, even if they are plain data."""
+_HINT_NUMBER = "carillon_hint"
+"""The key under which a breadcrumb of a task process refers to its hint."""
 _CALLERS = re.compile(r"(carillon|asgiref|django\.tasks)(\.|$)")
 """The modules that pass a job's arguments to its task."""
 
@@ -49,40 +53,51 @@ class Report:
     error: BaseException | None = None
     may_retry: bool = False
     """Whether the job had attempts left."""
+    breadcrumb_hints: dict[int, Message] = field(default_factory=dict)
+    """The hints of the breadcrumbs that the application's before_breadcrumb has not seen yet."""
 
     def pack(self) -> bytes:
-        """Prepares it for another process. Many exceptions cannot be pickled, but filters need their class and attributes."""
+        """Prepares it for another process."""
         from sentry_sdk.serializer import serialize
 
-        parts = [type(self.error), self.error.args, vars(self.error)] if self.error is not None else []
-        event = serialize(self.event, max_value_length=_sdk().get_client().options["max_value_length"])
-        return pickle.dumps((event, [_pickled(part) for part in parts], self.may_retry))
+        options = _sdk().get_client().options
+        event = serialize(self.event, max_value_length=options["max_value_length"], custom_repr=options.get("custom_repr"))
+        hints = {number: _copies.pack_hint(hint) for number, hint in _breadcrumb_hints.copy().items()}
+        return pickle.dumps((event, _copies.pack_error(self.error), self.may_retry, hints))
 
     @staticmethod
     def unpack(data: bytes) -> Report:
-        event, parts, may_retry = pickle.loads(data)
-        error = None
-        with contextlib.suppress(Exception):  # The class may be local to a function.
-            kind = pickle.loads(parts[0])
-            error = kind.__new__(kind)
-            error.args = pickle.loads(parts[1])
-            vars(error).update(pickle.loads(parts[2]))
-        return Report(event, error, may_retry)
+        event, error, may_retry, packed_hints = pickle.loads(data)
+        hints = {number: hint for number, packed in packed_hints.items() if (hint := _copies.unpack_hint(packed)) is not None}
+        return Report(event, _copies.unpack_error(error), may_retry, hints)
 
     def send(self) -> None:
         if not (sdk := _sdk()):
             return
-        hint = {} if self.error is None else {"exc_info": (type(self.error), self.error, self.error.__traceback__)}
+        hint = {}
+        if self.error is not None:
+            vars(self.error).pop("_handled_by_sentry", None)  # Version 3 has marked it while the event was prepared.
+            hint["exc_info"] = (type(self.error), self.error, self.error.__traceback__)
         with logging_errors(), sdk.isolation_scope() as scope:
             scope.clear_breadcrumbs()  # The event has those of its own task.
+            self._filter_breadcrumbs(sdk.get_client().options["before_breadcrumb"])
             sdk.capture_event(self.event, hint, tags=self.event.get("tags", {}))
 
+    def _filter_breadcrumbs(self, before_breadcrumb: Callable[[Message, Message], Message | None] | None) -> None:
+        """Drops a breadcrumb if the filter fails, or if it cannot be given the breadcrumb's hint."""
+        kept = []
+        for crumb in self.event.pop("breadcrumbs", {}).get("values", ()):
+            number = crumb.pop(_HINT_NUMBER, None)
+            if number is None or before_breadcrumb is None:
+                kept.append(crumb)
+                continue
+            with contextlib.suppress(Exception):
+                kept.append(before_breadcrumb(crumb, self.breadcrumb_hints[number]))
+        self.event["breadcrumbs"] = {"values": [crumb for crumb in kept if crumb is not None]}
 
-def _pickled(value: object) -> bytes:
-    try:
-        return pickle.dumps(value)
-    except Exception:
-        return b""
+
+_breadcrumb_hints: dict[int, Message] = {}
+"""The hints of the latest breadcrumbs, in a task process in which a Relay is installed."""
 
 
 def tags_of(task: str, queue: str, job_id: str, execution_id: str, attempt: int) -> dict[str, str]:
@@ -91,18 +106,26 @@ def tags_of(task: str, queue: str, job_id: str, execution_id: str, attempt: int)
 
 
 def begin_attempt(make_tags: Callable[[], Mapping[str, str]]) -> None:
-    """Gives an attempt its own tags and breadcrumbs. It is called in the attempt's own context, so nothing needs to undo it."""
+    """Gives an attempt its own tags, breadcrumbs and trace. It is called in the attempt's own context, so nothing needs to undo it."""
     if not (sdk := _sdk()):
         return
+    _breadcrumb_hints.clear()
     with logging_errors():
-        from sentry_sdk.integrations.logging import ignore_logger
+        _ignore_logger("django.tasks")  # Django logs an error for each failed attempt, even one that is retried.
+        isolation, current = sdk.Scope.get_isolation_scope().fork(), sdk.Scope.get_current_scope().fork()
+        isolation.clear_breadcrumbs()
+        current.clear_breadcrumbs()
+        isolation.set_new_propagation_context()
+        isolation.set_tags(make_tags())
+        sdk.Scope.set_isolation_scope(isolation)
+        sdk.Scope.set_current_scope(current)
 
-        ignore_logger("django.tasks")  # Django logs an error for each failed attempt, even one that is retried.
-        scope = sdk.Scope.get_isolation_scope().fork()
-        scope.clear_breadcrumbs()
-        scope.set_tags(make_tags())
-        sdk.Scope.set_isolation_scope(scope)
-        sdk.Scope.set_current_scope(sdk.Scope.get_current_scope().fork())
+
+def _ignore_logger(name: str) -> None:
+    """Keeps a logger's records from becoming events and breadcrumbs. Version 3 has renamed the function."""
+    from sentry_sdk.integrations import logging as integration
+
+    getattr(integration, "ignore_logger_for_events", integration.ignore_logger)(name)
 
 
 def prepare(error: BaseException, task: str, may_retry: bool) -> Report | None:
@@ -110,20 +133,24 @@ def prepare(error: BaseException, task: str, may_retry: bool) -> Report | None:
     if not (sdk := _sdk()):
         return None
     report = Report({}, error, may_retry)
-    with logging_errors(), sdk.new_scope() as scope:
-        from sentry_sdk.utils import event_from_exception
 
-        event, hint = event_from_exception(error, sdk.get_client().options, dict(_MECHANISM))
+    def hold(event: Any, hint: object) -> None:
+        """Returns None, which drops the event."""
         _remove_variables_of_callers(event)
-        scope.add_event_processor(lambda processed, hint: report.event.update(processed))  # It returns None, which drops the event.
-        sdk.capture_event({**event, "transaction": task}, hint)
+        exception = event["exception"]["values"][-1]
+        exception["mechanism"] = {**(exception.get("mechanism") or {}), **_MECHANISM}
+        report.event.update(event, transaction=task)
+
+    with logging_errors(), sdk.new_scope() as scope:
+        scope.add_event_processor(hold)
+        sdk.capture_exception(error)
     return report
 
 
 def _remove_variables_of_callers(event: Any) -> None:
     """Sentry filters a variable by its name, such as password, and would miss the same value among a caller's arguments."""
-    for exception in event["exception"]["values"]:
-        for frame in exception.get("stacktrace", {}).get("frames", ()):
+    for holder in (*event.get("exception", {}).get("values", ()), *event.get("threads", {}).get("values", ())):
+        for frame in (holder.get("stacktrace") or {}).get("frames", ()):
             if _CALLERS.match(frame.get("module") or ""):
                 frame.pop("vars", None)
 
@@ -169,10 +196,13 @@ def _event_without_exception(failed: Message, tags: dict[str, str]) -> Message:
 class Relay:
     """Sets Sentry up in a task process that has not done so itself, as when manage.py does that. Its events go to the worker.
 
-    The worker's options cannot simply be copied, because its filters may be functions that the task process cannot import.
+    It has all of the worker's options that are plain data, such as data_collection. The worker's functions may be impossible to import
+    here, so the worker applies them to each event and breadcrumb.
     """
 
     options: dict[str, Any]
+    has_custom_repr: bool
+    """Whether the application decides how values are shown. The worker cannot do that afterwards, so only their types are sent."""
     log_levels: list[int | None]
     """The levels from which log records become breadcrumbs and events."""
     ignored_loggers: list[str]
@@ -181,36 +211,58 @@ class Relay:
         if _sdk():
             return
         import sentry_sdk
-        from sentry_sdk.integrations.dedupe import DedupeIntegration
-        from sentry_sdk.integrations.logging import LoggingIntegration, ignore_logger
+        from sentry_sdk.integrations import dedupe
+        from sentry_sdk.integrations import logging as integration
+
+        numbers = itertools.count()
 
         def relay(event: Any, hint: Any) -> Any:
             for name in ("release", "environment", "server_name"):  # The worker's client sets them.
                 event.pop(name, None)
+            _remove_variables_of_callers(event)
             send(Report(event, hint.get("exc_info", (None, None))[1]).pack())
             return event  # There is no transport, but Sentry would forget the exception of an event that is dropped here.
 
+        def keep_hint(crumb: Any, hint: Any) -> Any:
+            _breadcrumb_hints[number := next(numbers)] = hint
+            _breadcrumb_hints.pop(number - self.options["max_breadcrumbs"], None)
+            return {**crumb, _HINT_NUMBER: number}
+
         for name in self.ignored_loggers:
-            ignore_logger(name)
+            _ignore_logger(name)
+        breadcrumb_level, event_level = self.log_levels
+        is_version_3 = hasattr(integration, "ignore_logger_for_events")
+        levels: Any = {"level": None, "breadcrumb_level": breadcrumb_level} if is_version_3 else {"level": breadcrumb_level}
         sentry_sdk.init(
             dsn="",
             release="unused",  # Otherwise it runs git.
             before_send=relay,
+            before_breadcrumb=keep_hint,
             default_integrations=False,
-            integrations=[DedupeIntegration(), LoggingIntegration(*self.log_levels)],
-            **self.options,
+            integrations=[dedupe.DedupeIntegration(), integration.LoggingIntegration(event_level=event_level, **levels)],
         )
+        options = sentry_sdk.get_client().options
+        options.update(self.options)  # init would not take them, because the worker's client has already resolved them.
+        if self.has_custom_repr:
+            options["custom_repr"] = lambda value: f"<{type(value).__name__}>"
 
 
 def relay() -> Relay | None:
     """Is called in the worker. It returns None if that has no Sentry."""
     if not (sdk := _sdk()):
         return None
+    from sentry_sdk.integrations import logging as integration
+
     client = sdk.get_client()
-    handlers = [getattr(client.get_integration("logging"), name, None) for name in ("_breadcrumb_handler", "_handler")]
-    ignored = getattr(sys.modules.get("sentry_sdk.integrations.logging"), "_IGNORED_LOGGERS", ())
-    options = {name: client.options[name] for name in _SHARED_OPTIONS}
-    return Relay(options, [handler.level if handler else None for handler in handlers], list(ignored))
+    options = {name: value for name, value in client.options.items() if name not in _WORKER_OPTIONS and _copies.is_plain(value)}
+    # Sentry has no way to ask for these two settings.
+    handlers = getattr(client.get_integration("logging"), "__dict__", {}).values()
+    kinds = (integration.BreadcrumbHandler, integration.EventHandler)
+    levels = [next((handler.level for handler in handlers if isinstance(handler, kind)), None) for kind in kinds]
+    ignored = getattr(integration, "_IGNORED_LOGGERS_EVENTS", getattr(integration, "_IGNORED_LOGGERS", None))
+    if ignored is None:  # No record is sent, rather than one that the application has excluded.
+        levels = [None, None]
+    return Relay(options, client.options.get("custom_repr") is not None, levels, list(ignored or ()))
 
 
 def is_active() -> bool:

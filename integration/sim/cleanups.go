@@ -88,11 +88,29 @@ func (in *entry) childEvent(ev *storagev1.Event) {
 		m.restoredChildren = append(m.restoredChildren, identityOf(ev))
 	case ev.Type == storagev1.EventType_EVENT_TYPE_DEAD:
 		m.failedChildren = append(m.failedChildren, identityOf(ev))
+	case ev.Type == storagev1.EventType_EVENT_TYPE_SUCCEEDED, ev.Type == storagev1.EventType_EVENT_TYPE_CANCELLED:
+		in.childEnded(identityOf(ev))
 	case ev.Type == storagev1.EventType_EVENT_TYPE_REQUEUED:
 		if parent := fsm.ReadJob(in.rows, ev.Tenant, ev.JobId).GetParent(); parent != nil {
 			in.requeued(in.journal(parent.ExecutionId))
 			in.countRejoined(identityOf(ev))
 		}
+	}
+}
+
+// childEnded checks J4 for a child that has not lost a race: the success of its parent does not cancel it.
+func (in *entry) childEnded(id fsm.Identity) {
+	e, _, _ := fsm.Find(in.rows, id.String())
+	if e.GetParent().GetName() != outlivingChild || in.c.cfg.Restore {
+		return
+	}
+	parent, _, _ := fsm.Find(in.rows, e.Parent.ExecutionId)
+	switch {
+	case parent.GetState() != storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+	case e.State == storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
+		in.c.count(childOutlivedParent)
+	case strings.HasPrefix(e.Error, "its parent"):
+		in.c.fail("J4: shard %d: %s was cancelled, although its parent succeeded", in.shard, id)
 	}
 }
 
@@ -108,7 +126,13 @@ func (in *entry) requeued(j *journalModel) {
 	if j.lease == nil {
 		return
 	}
-	j.lease.HasJournal, j.retriedIn = true, in.number
+	j.retriedIn = in.number
+	in.rejoined(j)
+}
+
+// rejoined is the part of requeued that also follows the end of an attempt, during which a child may have been requeued.
+func (in *entry) rejoined(j *journalModel) {
+	j.lease.HasJournal = true
 	for _, x := range fsm.ReadJournal(in.rows, j.lease) {
 		was := j.entries[x.Name]
 		if x.ChildJobId == "" || was.GetState() != storagev1.JournalState_JOURNAL_STATE_FAILED || was.FinishOrder == x.FinishOrder {

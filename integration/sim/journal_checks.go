@@ -67,6 +67,9 @@ func (in *entry) journalCommand(cmd *storagev1.Command, r fsm.Result) {
 		if len(c.Awaits) > 0 && c.Fencing == in.journal(c.ExecutionId).lease.Fencing {
 			in.journal(c.ExecutionId).awaits = c.Awaits
 		}
+		if strings.Contains(c.ExecutionId, "~"+durablePrefix) && in.journal(c.ExecutionId).lease != nil {
+			in.rejoined(in.journal(c.ExecutionId))
+		}
 	}
 	for _, e := range r.Leases {
 		if isDurable(e) {

@@ -18,6 +18,9 @@ const approvalSignal, hurrySignal = "approved", "hurry"
 // flakyStep is the function with a retry policy.
 const flakyStep = "notify"
 
+// outlivingChild is the child that the handler starts last, and does not wait for.
+const outlivingChild = "mail"
+
 func isDurable(e *storagev1.Execution) bool {
 	return strings.HasPrefix(e.JobId, durablePrefix) && e.OneShot && e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
 }
@@ -37,6 +40,9 @@ func (w *crew) operateJournals() {
 	}
 	for _, id := range failed {
 		requeue := &storagev1.RequeueDead{ExecutionIds: []string{id.String()}}
+		if c.atLevel(fsm.SafeDefaultsLevel) {
+			requeue.Order = &storagev1.DeadLetterOrder{Detach: c.rng.IntN(2) == 0}
+		}
 		w.send(c.shardOf(id.Tenant, id.JobID), &storagev1.Command{RequeueDead: requeue}, ignore)
 	}
 	item := w.dueSoon(oneOf(c, tenants[:]...), durablePrefix)
@@ -91,6 +97,9 @@ func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
 	}}
 	if w.c.atLevel(fsm.StepOutcomeLevel) {
 		stages = append(stages, []*storagev1.JournalWrite{w.callFlaky(e)})
+	}
+	if w.c.atLevel(fsm.SafeDefaultsLevel) {
+		stages = append(stages, []*storagev1.JournalWrite{child(outlivingChild)})
 	}
 	return stages
 }
@@ -166,6 +175,7 @@ func (a *durableAttempt) pendingAfter(r fsm.Result) (names []string, hasLease bo
 		switch {
 		case item.Refusal != nil && item.Refusal.Field == "lease_token":
 			return nil, false
+		case item.Entry.GetName() == outlivingChild:
 		case isPending(item.Entry):
 			names = append(names, item.Entry.Name)
 		case item.Entry == nil || item.Entry.FinishOrder != a.c.model.journalOf(id).entries[item.Entry.Name].GetFinishOrder():

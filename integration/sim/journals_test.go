@@ -4,7 +4,7 @@ import "testing"
 
 var journalKinds = []Kind{
 	durableJobSucceeded, signalledEarly, waitTimedOut, waitsFinishedTogether, functionFailed, childrenGathered, suspensionCrossedSplit,
-	suspensionCrossedElection, cleanedUp, childRejoined,
+	suspensionCrossedElection, cleanedUp, childRejoined, childOutlivedParent,
 }
 
 func TestDurableStepsSurviveFaults(t *testing.T) {

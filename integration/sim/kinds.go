@@ -138,6 +138,7 @@ const (
 	functionFailed
 	cleanedUp
 	childRejoined
+	childOutlivedParent
 	childrenGathered
 	suspensionCrossedSplit
 	suspensionCrossedElection
@@ -186,7 +187,7 @@ func (k Kind) String() string {
 		"spills from a full due set", "takeovers during a postponed spill", "splits during a postponed spill", "levels raised with a backlog",
 		"durable jobs succeeded", "signals before the first attempt", "waits timed out", "sleeps and waits finished together",
 		"functions that failed permanently", "cleanups after a cancellation", "failures of children undone by a requeue",
-		"parents resumed by their children",
+		"children that outlived their parents", "parents resumed by their children",
 		"suspensions across a split", "suspensions across an election",
 	}[k]
 }

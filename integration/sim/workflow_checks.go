@@ -127,6 +127,10 @@ func (in *entry) runEvent(r *workflowRun, ev *storagev1.Event) {
 	case storagev1.EventType_EVENT_TYPE_CANCEL_REQUESTED, storagev1.EventType_EVENT_TYPE_SKIPPED:
 		r.running = false
 	case storagev1.EventType_EVENT_TYPE_REQUEUED:
+		isDecided := slices.Contains(ev.Changed, "repeat_steps") || slices.Contains(ev.Changed, "keep_steps")
+		if r.count("alert", stepSucceeded) > 0 && !isDecided && in.s.level >= fsm.SafeDefaultsLevel {
+			in.c.fail("F4: shard %d: %s was requeued after its compensation, without a decision about its steps", in.shard, identityOf(ev))
+		}
 		in.runRequeued(r)
 		if slices.Contains(ev.Changed, "repeat_steps") {
 			r.repeat(repeatedStep)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -60,6 +61,7 @@ func (w *crew) operateWorkflows() {
 const repeatedStep = "rates"
 
 // resume requeues a dead letter. For some runs it also moves the job's steps to other queues, adopts that definition and repeats a step.
+// Most requeues of runs name the steps that they keep, and the others are sent again if a compensation has run.
 func (w *crew) resume(id fsm.Identity) {
 	c := w.c
 	key, hash := w.key()
@@ -73,8 +75,18 @@ func (w *crew) resume(id fsm.Identity) {
 		}}, ignore)
 		requeue.Order = &storagev1.DeadLetterOrder{UseCurrentDefinition: true, RepeatSteps: oneOf(c, nil, []string{repeatedStep})}
 	}
+	if run != nil && c.atLevel(fsm.SafeDefaultsLevel) && c.rng.IntN(4) > 0 {
+		requeue.Order = cmp.Or(requeue.Order, &storagev1.DeadLetterOrder{})
+		requeue.Order.KeepSteps, requeue.Order.RepeatSteps = []string{"charge", "list"}, []string{repeatedStep}
+		if c.rng.IntN(3) > 0 {
+			requeue.Order.KeepSteps, requeue.Order.RepeatSteps = []string{"charge", "list", repeatedStep}, nil
+		}
+	}
 	w.send(shard, &storagev1.Command{RequeueDead: requeue}, func(r fsm.Result) {
-		if len(r.Items) > 0 && r.Items[0].Refusal != nil && strings.Contains(r.Items[0].Refusal.Message, "try again") {
+		if len(r.Items) == 0 || r.Items[0].Refusal == nil {
+			return
+		}
+		if message := r.Items[0].Refusal.Message; strings.Contains(message, "try again") || strings.Contains(message, "keep_steps") {
 			c.model.resumable = append(c.model.resumable, id)
 		}
 	})

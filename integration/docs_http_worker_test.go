@@ -112,6 +112,31 @@ func TestShellWorkerFinishesItsLastClaimAfterSIGTERM(t *testing.T) {
 	r.ends("job", succeededState)
 }
 
+func TestShellWorkerStopsAProgramAtItsTimeout(t *testing.T) {
+	parallel(t)
+	r, _ := startShellWorker(t, "exec sleep 3600")
+	r.create(&carillonv1.JobSpec{
+		Id: "job", Queue: "shout", AttemptTimeout: durationpb.New(time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1},
+	})
+	r.advanceBy(time.Millisecond)
+	failure := r.ends("job", deadState).GetError() // The clock is stopped, so only the worker can end the attempt.
+	if failure != "attempt timed out after 1s" {
+		t.Errorf("the error is %q, want a timeout", failure)
+	}
+}
+
+func TestShellWorkerReleasesAJobThatItsStopSignalHasEnded(t *testing.T) {
+	parallel(t)
+	r, worker := startShellWorker(t, "exec sleep 3600")
+	r.create(&carillonv1.JobSpec{Id: "job", Queue: "shout"})
+	r.advanceBy(time.Millisecond)
+	worker.prints("program started")
+	if err := syscall.Kill(-worker.Cmd.Process.Pid, syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	r.ends("job", carillonv1.ExecutionState_EXECUTION_STATE_READY)
+}
+
 // startShellWorker starts a server with a virtual clock, and the guide's worker with a program that runs the given shell commands.
 func startShellWorker(t *testing.T, commands string) (*reader, *programWorker) {
 	t.Helper()

@@ -4,9 +4,7 @@ package integration
 
 import (
 	"bytes"
-	"context"
 	"fmt"
-	"io"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -14,10 +12,6 @@ import (
 	"syscall"
 	"testing"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/durable"
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -35,20 +29,15 @@ func TestRollingUpgradeFromTheReleaseMixesBothSDKs(t *testing.T) {
 		o.begin("sequential", "c", "d")
 		o.approve("c")
 		o.deliver("c")
-		o.create("refused", "parallel")
-		o.awaitExecution("refused", "waits for the upgrade", func(e *carillonv1.Execution) bool {
-			return strings.Contains(e.GetError(), "upgrade the server to 0.5.0")
-		})
 	}, current)
-	o.expectSteps("refused", "charge")
 
 	for _, s := range f.nodes {
 		f.upgradeNode(s, func() {})
 	}
 	await(t, "every shard is at the newest level", func() bool { return f.levels() == fmt.Sprint(fsm.MaxLevel) })
 	o.with(func() {
-		o.approve("a", "d", "refused")
-		o.deliver("d", "refused")
+		o.approve("a", "d")
+		o.deliver("d")
 		o.begin("parallel", "e")
 	}, current)
 	o.with(func() {
@@ -61,10 +50,9 @@ func TestRollingUpgradeFromTheReleaseMixesBothSDKs(t *testing.T) {
 		o.approve(shared...)
 		o.deliver(append(shared, "b")...)
 	}, released, current)
-	for _, id := range append(shared, "a", "b", "c", "d", "e", "refused") {
+	for _, id := range append(shared, "a", "b", "c", "d", "e") {
 		o.expectSteps(id, "charge", "close", "invoice", "remind", "ship")
 	}
-	o.expectFailureIsHiddenFrom(released)
 	f.verify()
 }
 
@@ -164,36 +152,4 @@ func (o *mixedOrders) expectSteps(id string, want ...string) {
 	if !slices.Equal(got, want) {
 		o.t.Errorf("order %s ran the steps %q, want %q", id, got, want)
 	}
-}
-
-// expectFailureIsHiddenFrom checks that a released worker, which would take a failed step for a success, leaves the order to another.
-func (o *mixedOrders) expectFailureIsHiddenFrom(released string) {
-	const id = "declined"
-	worker := client.NewWorker(o.client, client.WorkerConfig{Queues: []string{durableQueue}},
-		func(ctx context.Context, _ *client.Execution) ([]byte, error) {
-			charge := func(context.Context) (int, error) { return 0, io.EOF }
-			_, declined := durable.RunWith(ctx, "charge", durable.Policy{MaxAttempts: 1}, charge)
-			_, _, err := durable.Wait[bool](ctx, "approved", 0)
-			return fmt.Append(nil, declined), err
-		})
-	withCurrent := func(work func()) {
-		ctx, stop := context.WithCancel(o.t.Context())
-		var running errgroup.Group
-		running.Go(func() error { return worker.Run(ctx) })
-		defer func() {
-			stop()
-			if err := running.Wait(); err != nil {
-				o.t.Error(err)
-			}
-		}()
-		work()
-	}
-	o.create(id, "sequential")
-	withCurrent(func() { o.awaitEntries([]string{id}, "approved") })
-	o.with(func() {
-		o.signalAll([]string{id}, "approved")
-		o.awaitExecution(id, "has been refused to the released worker", func(e *carillonv1.Execution) bool { return e.GetError() != "" })
-	}, released)
-	withCurrent(func() { o.expectResult(id, `step "charge" failed in attempt 1: EOF`) })
-	o.expectSteps(id)
 }

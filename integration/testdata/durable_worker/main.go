@@ -1,4 +1,4 @@
-// This worker uses only the API of 0.4.0, so that the upgrade test can build it with the released SDK and with the current one.
+// This worker uses only the API of the last release, so that the upgrade test can build it with the released SDK and with the current one.
 // It prints the job and the name of each step whose function it calls.
 package main
 

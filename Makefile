@@ -53,7 +53,6 @@ help: ## Print this help
 setup: ## Download the Go modules and build the pinned tools
 	$(GO) mod download
 	$(TOOL) buf --version
-	$(TOOL) -n apidiff
 
 build: ## Build ./carillon as a static binary
 	$(GO) build -ldflags '$(LDFLAGS)' -o carillon .
@@ -245,15 +244,15 @@ PRETTIER = xargs typescript/node_modules/.bin/prettier
 .PHONY: lint-width lint-ts-format fmt-ts
 lint-width: ## Check that new source files have no line of more than 140 columns
 	@$(call sources,'*.go' '*.proto' '*.ts' '*.js' ':!*.pb.go' ':!*.connect.go') | LC_ALL=C.UTF-8 xargs grep -lE '.{141}' | \
-	  .ci/allow-old-files .ci/exempt/long-lines 849 'has a line of more than 140 columns'
+	  .ci/allow-old-files .ci/exempt/long-lines 846 'has a line of more than 140 columns'
 
 lint-ts-format: typescript/node_modules ## Check that new TypeScript files are formatted with Prettier
 	@$(call sources,'*.ts') | $(PRETTIER) --list-different --ignore-path /dev/null | \
-	  .ci/allow-old-files .prettierignore 91 'is not formatted: run make fmt-ts'
+	  .ci/allow-old-files .prettierignore 89 'is not formatted: run make fmt-ts'
 
 lint-python: ## Run ruff and mypy on the Python SDK and its program for test-sdks
-	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../integration/compat ../bench/sdk
-	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../integration/compat ../bench/sdk
+	cd python && ruff check --no-cache --config pyproject.toml . ../integration/sdk ../bench/sdk
+	cd python && ruff format --no-cache --config pyproject.toml --diff . ../integration/sdk ../bench/sdk
 	ruff check --no-cache examples/django examples/fastapi
 	ruff format --no-cache --diff examples/django examples/fastapi
 	cd python && mypy --cache-dir /dev/null
@@ -292,11 +291,12 @@ gen: ## Generate Go code and the OpenAPI document from the proto files
 check-gen: gen ## Check that the generated code is up to date
 	@git diff --exit-code -- proto internal/api/openapi/openapi.json || { echo 'generated code is out of date: run make gen and commit'; exit 1; }
 
-check-compat: test-binary build-ts ## Check that the public interfaces are compatible with every release, and test the checks
-	CARILLON_TEST_BINARY='$(TEST_BINARY)' $(GO) run ./integration/compat check
-	$(GO_TEST) -tags compat -run '^TestTools' ./integration/compat
+check-compat: test-binary build-ts ## Check the last release's documented interfaces and examples, and the data of every release
+	CARILLON_TEST_BINARY='$(TEST_BINARY)' $(GO) run ./integration/compat check $(RELEASE_COMMIT)
+	$(GO_TEST) -tags compat ./integration/compat
+	$(GO_TEST) -run '^(TestGoldenLog|TestReleasedTables)' ./fsm ./client/sqljobs
 
-compat-baselines: $(RELEASE_SOURCE) build-ts ## Record the baselines for check-compat from the last release (needs the git history)
+compat-baselines: $(RELEASE_SOURCE) ## Record the interfaces and examples of the last release for check-compat (needs the git history)
 	$(GO) run ./integration/compat record $(RELEASE_COMMIT) $(RELEASE_SOURCE)
 
 compat-data: $(RELEASE_SOURCE) ## Record the data, backups, archive and tables of the last release (needs the git history, PostgreSQL and MySQL)

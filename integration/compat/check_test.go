@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"maps"
 	"os"
 	"path/filepath"
@@ -18,8 +17,9 @@ type files = map[string]string
 // newTree writes a source tree that is examined with this repository's tools.
 func newTree(t *testing.T, contents files) *tree {
 	t.Helper()
-	dir := t.TempDir()
-	for name, content := range contents {
+	dir, all := t.TempDir(), files{"CHANGELOG.md": "# Changelog\n"}
+	maps.Copy(all, contents)
+	for name, content := range all {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
@@ -86,78 +86,42 @@ func recordSurface(t *testing.T, file string, released files) func(current files
 	}
 }
 
-func TestCommandLineMayOnlyGrow(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds three programs")
-	}
+// announcing returns contents with a changelog whose sections for the next and the last release have the given texts.
+func announcing(contents files, next, last string) files {
+	contents = maps.Clone(contents)
+	contents["CHANGELOG.md"] = "# Changelog\n\n## 2.0.0 (unreleased)\n" + next + "\n\n## 1.0.0\n" + last + "\n"
+	return contents
+}
+
+func TestADocumentedNameIsRemovedOnlyWithAnUpgradeStep(t *testing.T) {
 	t.Parallel()
 	released := files{
-		"go.mod": repoFile(t, "go.mod"),
-		"go.sum": repoFile(t, "go.sum"),
-		"main.go": `package main
-
-import (
-	"os"
-
-	"github.com/urfave/cli/v2"
-)
-
-func main() {
-	list := &cli.Command{Name: "list", Aliases: []string{"ls"}, HideHelpCommand: true}
-	create := &cli.Command{Name: "create", Description: "Mentions a flag:\n--retired  is gone", HideHelpCommand: true, Flags: []cli.Flag{
-		&cli.StringFlag{Name: "addr", EnvVars: []string{"ADDR", "SERVER"}, Category: "common:", Usage: "the server"},
-		&cli.StringFlag{Name: "output", Aliases: []string{"o"}},
-		&cli.StringSliceFlag{Name: "label"},
-		&cli.BoolFlag{Name: "force"},
-		&cli.IntFlag{Name: "priority"},
-	}}
-	jobs := &cli.Command{Name: "jobs", Subcommands: []*cli.Command{list, create}}
-	(&cli.App{Name: "carillon", Commands: []*cli.Command{jobs, {Name: "demo", HideHelpCommand: true}}}).Run(os.Args)
-}
-`,
+		"README.md": "Set `max_tries`, or `MaxTries` in Go. Prose_words are no code.", "python/README.md": "", "typescript/README.md": "",
+		"docs/guides/a.md":    "```ts\nwork({ maxTries: 2 })\n```",
+		"client/job.go":       "type Job struct{ MaxTries, Undocumented int }",
+		"notify/notify.go":    "",
+		"python/src/job.py":   "max_tries = Prose_words",
+		"typescript/src/a.ts": "const maxTries = 1",
 	}
-	expect := recordSurface(t, "cli.txt", released)
-	expect(edited(t, released,
-		`Name: "list", Aliases: []string{"ls"}`, `Name: "show", Aliases: []string{"list", "ls"}`,
-		`Name: "priority"`, `Name: "urgency", Aliases: []string{"priority"}`,
-		`"ADDR", "SERVER"`, `"URL", "SERVER", "ADDR"`,
-		`"the server"`, "\"`ADDRESS` of the server\"",
-		`--retired  is gone`, ``,
-	))
-	expect(edited(t, released,
-		`"demo"`, `"tour"`,
-		`, Aliases: []string{"ls"}`, ``,
-		`"ADDR", "SERVER"`, `"ADDR"`,
-		`, Aliases: []string{"o"}`, ``,
-		`StringSliceFlag`, `StringFlag`,
-		`BoolFlag`, `StringFlag`,
-		`&cli.IntFlag{Name: "priority"},`, ``,
-	), "demo:", "demo --help:", "demo -h:", "jobs ls:", "jobs ls --help:", "jobs ls -h:", "create --addr VALUE from $SERVER:", "create -o VALUE:",
-		"create --label VALUE (repeatable):", "create --force:", "create --priority VALUE:")
+	expect := recordSurface(t, "names.txt", released)
+	expect(edited(t, released, ", Undocumented", "", " = Prose_words", " = 1"))
+	removed := edited(t, released, "MaxTries", "Tries", "max_tries", "tries", "maxTries", "tries")
+	expect(removed, "go MaxTries:", "py max_tries:", "ts maxTries:")
+	expect(announcing(removed, "Replace `Job.MaxTries`, and max_tries too.", "Added `maxTries`."), "py max_tries:", "ts maxTries:")
 }
 
-func TestTypeScriptExportsMayOnlyGrow(t *testing.T) {
-	t.Parallel()
-	released := files{
-		"typescript/package.json": `{"name": "client", "exports": {".": {"default": "./dist/src/index.js"}, "./node": {"default": "./dist/src/node.js"}}}`,
-		"typescript/src/index.ts": "export {\n  Worker,\n  type Handler,\n  later as after,\n} from \"./worker.js\";\n",
-		"typescript/src/node.ts":  "export * from \"./index.js\";\nexport * from \"./gen/job_pb.js\";\nexport async function work() {}\n",
-	}
-	expect := recordSurface(t, "typescript.txt", released)
-	expect(edited(t, released, "later as after", "after, every", "export async function work() {}", `export { work } from "./work.js";`))
-	expect(edited(t, released, "type Handler,", "", "export async", "async", `export * from "./gen/job_pb.js";`, ""),
-		"client Handler:", "client/node Handler:", "client/node work:", "client/node * from ./gen/job_pb.js:")
-}
-
-func TestEveryReleaseIsChecked(t *testing.T) {
-	names := []surface{listSurface("names", "names.txt", func(context.Context, *tree) ([]string, error) { return []string{"kept"}, nil })}
-	testdata := newTree(t, files{"a/names.txt": "kept\nfirst\n", "b/names.txt": "kept\nsecond\n", "c/names.txt": "kept\n"}).dir
-	var out bytes.Buffer
-	err := checkReleases(t.Context(), &tree{}, names, testdata, &out)
-	if err == nil || !strings.Contains(out.String(), "first: removed") || !strings.Contains(out.String(), "second: removed") {
-		t.Errorf("the check returned %v:\n%s", err, &out)
-	}
-	if checkReleases(t.Context(), &tree{}, names, t.TempDir(), &out) == nil {
-		t.Error("the check passed without any release")
+func TestOnlyCommandsForTheLocalServerAreShellExamples(t *testing.T) {
+	for block, want := range map[string]bool{
+		"carillon jobs list   # all\n./carillon queues create a \\\n  --concurrency 2\n": true,
+		"curl -s localhost:7070/v1/jobs -d '{}'\n":                                       true,
+		"carillon jobs list\nsudo apt install carillon\n":                                false,
+		"carillon serve\n":                                  false,
+		"carillon jobs list --addr 10.0.0.1:7070\n":         false,
+		"curl example.com/localhost:7070/\n":                false,
+		"carillon jobs list | xargs carillon jobs delete\n": false,
+	} {
+		if got := isSelfContained(block); got != want {
+			t.Errorf("isSelfContained(%q) is %t", block, got)
+		}
 	}
 }

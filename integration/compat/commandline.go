@@ -20,7 +20,7 @@ var (
 
 // listCommandLine lists the commands, aliases, flags and environment variables of the tree's binary. It reads the help pages,
 // so it works on any version and sees what a user sees.
-func listCommandLine(ctx context.Context, t *tree) ([]string, error) {
+func listCommandLine(ctx context.Context, t *tree) ([]item, error) {
 	binary, err := t.build(ctx)
 	if err != nil {
 		return nil, err
@@ -32,13 +32,13 @@ func listCommandLine(ctx context.Context, t *tree) ([]string, error) {
 
 // walkHelp lists a command and everything below it. An alias is walked like a command of its own, so a command may be renamed
 // as long as the old name remains as an alias. The same holds for flags.
-func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]string, error) {
+func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]item, error) {
 	page, err := help(command)
 	if err != nil {
 		return nil, err
 	}
 	name := strings.Join(append([]string{"carillon"}, command...), " ")
-	items := []string{name}
+	items := []item{{name, name[strings.LastIndex(name, " ")+1:]}}
 	section := ""
 	for _, line := range lines(continuation.ReplaceAll(page, []byte("  "))) {
 		if !strings.HasPrefix(line, " ") {
@@ -49,8 +49,7 @@ func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]
 		case entry == nil:
 		case strings.HasSuffix(section, "OPTIONS:"):
 			items = append(items, flagItems(name, entry[1], strings.Join(strings.Fields(entry[2]), " "))...)
-		case section == "COMMANDS:" && entry[1] == "help, h":
-			items = append(items, name+" help", name+" h")
+		case entry[1] == "help, h":
 		case section == "COMMANDS:":
 			for sub := range strings.SplitSeq(entry[1], ", ") {
 				below, err := walkHelp(append(slices.Clone(command), sub), help)
@@ -64,24 +63,21 @@ func walkHelp(command []string, help func(command []string) ([]byte, error)) ([]
 	return items, nil
 }
 
-// flagItems returns a line for each spelling of a flag, which says whether it takes a value, and further lines if the flag can
+// flagItems returns an item for each spelling of a flag, which says whether it takes a value, and further items if the flag can
 // be repeated or set in the environment.
-func flagItems(command, names, description string) []string {
-	var items []string
-	names, _, repeatable := strings.Cut(names, " [ ") // the parser's own layout, which earlier releases use
-	repeatable = repeatable || strings.Contains(description, "(repeatable)")
+func flagItems(command, names, description string) (items []item) {
 	for _, match := range flagName.FindAllStringSubmatch(names, -1) {
 		flag := command + " " + match[1]
 		if match[2] != "" {
 			flag += " VALUE"
 		}
-		items = append(items, flag)
-		if repeatable {
-			items = append(items, flag+" (repeatable)")
+		items = append(items, item{flag, match[1]})
+		if strings.Contains(description, "(repeatable)") {
+			items = append(items, item{flag + " (repeatable)", match[1]})
 		}
 		if variables := flagVariables.FindStringSubmatch(description); variables != nil {
 			for variable := range strings.SplitSeq(variables[1], ", ") {
-				items = append(items, flag+" from "+variable)
+				items = append(items, item{flag + " from " + variable, variable[1:]})
 			}
 		}
 	}

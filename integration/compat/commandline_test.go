@@ -5,21 +5,20 @@ import (
 	"testing"
 )
 
-func TestWrappedAndUnwrappedHelpListTheSameItems(t *testing.T) {
-	want := []string{
-		"carillon", "carillon serve", "carillon serve --join VALUE", "carillon serve --join VALUE (repeatable)",
-		"carillon serve --join VALUE from $A", "carillon serve --join VALUE from $B",
+func TestTheHelpPagesListCommandsFlagsAndVariables(t *testing.T) {
+	pages := []string{
+		"COMMANDS:\n Get started:\n   serve  Run a\n          node\n   help, h  Show help\n",
+		"DESCRIPTION:\n   --retired  is gone\nCOMMON OPTIONS:\n   --force\n   --join ADDRESS, -j ADDRESS\n      Not with\n" +
+			"      --peers (repeatable) [$A]\n",
 	}
-	for _, pages := range [][]string{
-		{"COMMANDS:\n   serve  Run a node\n", "OPTIONS:\n   cluster:\n\n   --join ADDRESS [ --join ADDRESS ]  Not with --peers [$A, $B]\n"},
-		{
-			"COMMANDS:\n Get started:\n   serve  Run a\n          node\n",
-			"COMMON OPTIONS:\n   --join ADDRESS\n      Not with\n      --peers (repeatable) [$A,\n      $B]\n",
-		},
-	} {
-		got, err := walkHelp(nil, func(command []string) ([]byte, error) { return []byte(pages[len(command)]), nil })
-		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("%q lists %q, %v; want %q", pages, got, err, want)
-		}
+	want := []item{
+		{"carillon", "carillon"}, {"carillon serve", "serve"}, {"carillon serve --force", "--force"},
+		{"carillon serve --join VALUE", "--join"}, {"carillon serve --join VALUE (repeatable)", "--join"},
+		{"carillon serve --join VALUE from $A", "A"},
+		{"carillon serve -j VALUE", "-j"}, {"carillon serve -j VALUE (repeatable)", "-j"}, {"carillon serve -j VALUE from $A", "A"},
+	}
+	got, err := walkHelp(nil, func(command []string) ([]byte, error) { return []byte(pages[len(command)]), nil })
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }

@@ -38,6 +38,8 @@ var releasedRowKinds = map[int][]string{1: {
 }, 4: {
 	"zr", "zj", "gz", // index of recurring jobs, journal and its expiry
 	"qf", // fairness key of a create that got a tagged id; qo exists only during a requeue by filter
+}, 5: {
+	"zf", // figures per task
 }}
 
 // releasedControlKeys are the prefixes of a single node's keys in etcd, by level. See internal/control/etcdplane.

@@ -54,6 +54,10 @@ type report struct {
 	Observations object `json:"observations"`
 	// OpenLeases are the leases that workers still hold.
 	OpenLeases []object `json:"openLeases"`
+	// DefaultLeases are further leases that workers hold, by their queues. runPendingWork leaves them alone.
+	DefaultLeases object `json:"defaultLeases"`
+	// InFlight describes clusterArchive.
+	InFlight *inFlight `json:"inFlight"`
 	// Deliveries is the result of runPendingWork.
 	Deliveries object `json:"deliveries"`
 	// RestoredDeliveries is the result of runRestoredWork.

@@ -31,8 +31,10 @@ func must(t *testing.T, err error) {
 // forEachRelease runs a subtest for the fixture of each release that has at least a level.
 func forEachRelease(t *testing.T, fromLevel int, test func(*testing.T, *fixture)) {
 	t.Parallel()
-	dirs, err := releaseDirs("testdata")
-	must(t, err)
+	dirs, err := filepath.Glob("testdata/*")
+	if len(dirs) == 0 {
+		t.Fatalf("no release is recorded (error: %v)", err)
+	}
 	for _, dir := range dirs {
 		f, err := newFixture(dir)
 		must(t, err)

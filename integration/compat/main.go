@@ -1,13 +1,13 @@
-// Command compat checks that the working tree is compatible with every release, and records the releases. The Makefile calls it
-// from the root of the repository:
+// Command compat checks the working tree against the documented interfaces of the last release, and records releases. The Makefile calls
+// it from the root of the repository:
 //
-//	go run ./integration/compat check                       # make check-compat
+//	go run ./integration/compat check RELEASE               # make check-compat
 //	go run ./integration/compat record RELEASE SOURCE       # make compat-baselines; SOURCE holds the source of the release
 //	go run ./integration/compat record-data RELEASE SOURCE  # make compat-data
 //
-// record saves the baselines of the public interfaces. record-data has the released binary write data directories and backups, which
-// this package's tests open with the current binary. Both are committed under testdata/RELEASE, so a check needs no git history.
-// See docs/reference/compatibility.md.
+// record saves the release's interfaces and the examples of its manual. record-data has the released binary write data directories and
+// backups. This package's tests run the examples and open the data with the current code. All of it is committed under testdata/RELEASE,
+// so a check needs no git history. See docs/reference/compatibility.md.
 package main
 
 import (
@@ -18,38 +18,34 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 )
 
 // testdataDir holds one directory for each release. It is relative to the root of the repository.
 const testdataDir = "integration/compat/testdata"
 
-// A surface is one kind of public interface.
+// A surface is one kind of documented interface.
 type surface struct {
 	name string
 	// file is the name of the baseline in a release's directory.
 	file string
 	// record writes the baseline of a source tree to a file.
 	record func(ctx context.Context, t *tree, baseline string) error
-	// compare returns one line for each incompatible difference between a baseline and a source tree.
-	compare func(ctx context.Context, t *tree, baseline string) ([]string, error)
+	// compare returns the incompatible differences between a baseline and a source tree.
+	compare func(ctx context.Context, t *tree, baseline string) ([]change, error)
+}
+
+// A change is an incompatible difference from the last release.
+type change struct {
+	text string
+	// name is what the changelog must mention if the change is deliberate. It is empty if the change is never allowed.
+	name string
 }
 
 var surfaces = []surface{
 	{"protobuf schemas", "proto.binpb.gz", recordProto, compareProto},
-	{"Go API", "go-api.zip", recordGoAPI, compareGoAPI},
-	listSurface("REST routes", "routes.txt", listRoutes),
-	listSurface("command line", "cli.txt", listCommandLine),
-	listSurface("TypeScript exports", "typescript.txt", listTypeScript),
-	{"TypeScript signatures", typeScriptSignaturesFile, recordTypeScriptSignatures, compareTypeScriptSignatures},
-	{"Python API", pythonAPIFile, recordPython("api"), comparePython},
-	{"Python defaults", pythonDefaultsFile, recordPython("defaults"), comparePython},
-}
-
-// releasesWithout lists, by baseline, the releases that did not have a surface. Any other missing baseline is an error.
-var releasesWithout = map[string][]string{
-	pythonAPIFile:      {"1dfba2b", "b177a15"},
-	pythonDefaultsFile: {"1dfba2b", "b177a15"},
+	listSurface("REST routes", "routes.txt", listRoutes, listRoutes),
+	listSurface("command line", "cli.txt", listCommandLine, listCommandLine),
+	listSurface("documented names of the SDKs", "names.txt", listDocumentedNames, listSourceNames),
 }
 
 func main() {
@@ -76,72 +72,43 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	switch {
-	case len(args) == 1 && args[0] == "check":
-		current := &tree{dir: ".", repo: ".", scratch: scratch, prebuilt: os.Getenv("CARILLON_TEST_BINARY")}
-		return checkReleases(ctx, current, surfaces, testdata, os.Stdout)
+	case len(args) == 2 && args[0] == "check":
+		current := &tree{dir: ".", repo: ".", scratch: scratch, binary: os.Getenv("CARILLON_TEST_BINARY")}
+		return check(ctx, current, surfaces, filepath.Join(testdata, args[1]), os.Stdout)
 	case len(args) == 3 && args[0] == "record":
 		return record(ctx, &tree{dir: args[2], repo: ".", scratch: scratch}, filepath.Join(testdata, args[1]))
 	case len(args) == 3 && args[0] == "record-data":
 		return recordFixture(ctx, &tree{dir: args[2], repo: ".", scratch: scratch}, filepath.Join(testdata, args[1]))
 	}
-	return errors.New("usage: compat check | compat record RELEASE SOURCE | compat record-data RELEASE SOURCE")
+	return errors.New("usage: compat check RELEASE | compat record RELEASE SOURCE | compat record-data RELEASE SOURCE")
 }
 
-// releaseDirs returns the directory of each release that is recorded in testdata.
-func releaseDirs(testdata string) ([]string, error) {
-	entries, err := os.ReadDir(testdata)
-	if err != nil {
-		return nil, err
-	}
-	var dirs []string
-	for _, entry := range entries {
-		if entry.IsDir() {
-			dirs = append(dirs, filepath.Join(testdata, entry.Name()))
-		}
-	}
-	if len(dirs) == 0 {
-		return nil, fmt.Errorf("no release is recorded in %s", testdata)
-	}
-	return dirs, nil
-}
-
-// checkReleases checks the tree against the baselines of every release.
-func checkReleases(ctx context.Context, t *tree, surfaces []surface, testdata string, out io.Writer) error {
-	dirs, err := releaseDirs(testdata)
+// check compares all surfaces, even after one has failed, and prints the changes that the tree's changelog does not announce.
+func check(ctx context.Context, t *tree, surfaces []surface, baselines string, out io.Writer) error {
+	announced, err := announcedNames(t)
 	if err != nil {
 		return err
 	}
-	t.releases = dirs
-	var errs []error
-	for _, dir := range dirs {
-		fmt.Fprintln(out, "release", filepath.Base(dir))
-		errs = append(errs, check(ctx, t, surfaces, dir, out))
-	}
-	return errors.Join(errs...)
-}
-
-// check compares all surfaces, even after one has failed, and prints the differences.
-func check(ctx context.Context, t *tree, surfaces []surface, baselines string, out io.Writer) error {
 	var errs []error
 	for _, s := range surfaces {
-		if slices.Contains(releasesWithout[s.file], filepath.Base(baselines)) {
-			continue
-		}
 		changes, err := s.compare(ctx, t, filepath.Join(baselines, s.file))
 		if err != nil {
 			errs = append(errs, fmt.Errorf("check %s: %w", s.name, err))
 			continue
 		}
-		if len(changes) == 0 {
+		var broken string
+		for _, c := range changes {
+			if !announced[c.name] {
+				broken += "      " + c.text + "\n"
+			}
+		}
+		if broken == "" {
 			fmt.Fprintf(out, "ok    %s\n", s.name)
 			continue
 		}
-		fmt.Fprintf(out, "FAIL  %s\n", s.name)
-		for _, change := range changes {
-			fmt.Fprintf(out, "      %s\n", change)
-		}
-		errs = append(errs, fmt.Errorf("%s: incompatible with release %s; restore what was released and add the new form "+
-			"beside it (see docs/reference/compatibility.md)", s.name, filepath.Base(baselines)))
+		fmt.Fprintf(out, "FAIL  %s\n%s", s.name, broken)
+		errs = append(errs, fmt.Errorf("%s: incompatible with the last release; undo the change, or give its upgrade step in "+
+			"CHANGELOG.md (see docs/reference/compatibility.md)", s.name))
 	}
 	return errors.Join(errs...)
 }
@@ -155,5 +122,5 @@ func record(ctx context.Context, t *tree, baselines string) error {
 			return fmt.Errorf("record %s: %w", s.name, err)
 		}
 	}
-	return nil
+	return errors.Join(recordExamples(t, baselines), recordShellExamples(ctx, t, baselines))
 }

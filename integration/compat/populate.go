@@ -19,7 +19,9 @@ var (
 	fixtureTenants = []string{"default", "acme", "dormant", "closed", "carillon.connectors"}
 	fixtureQueues  = []string{
 		"mail", "reports", "limited", "frozen", "failures", "running", "history", "audited", "keyed", "timed", "bulk",
-		"logged", "ordered", "steps", "durable", "children", "exact", "cleanup", "upgrading", "scheduled",
+		"logged", "ordered", "steps", "durable", "children", "exact", "cleanup", "upgrading", "scheduled", "outcomes",
+		"five-attempts", "long-delays", "lenient-elapsed", "step-retry", "lenient-overlap", "quartz-like", "ends-at-midnight",
+		"triggered-early", "batched", "only-attempt", "expiring", "with-child", "debounced", "refunded", "caught",
 	}
 )
 

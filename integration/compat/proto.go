@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"regexp"
+	"strings"
 
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/protobuf/proto"
@@ -19,9 +21,33 @@ func recordProto(ctx context.Context, t *tree, baseline string) error {
 	return err
 }
 
-// compareProto runs buf breaking with the rules in the tree's buf.yaml.
-func compareProto(ctx context.Context, t *tree, baseline string) ([]string, error) {
-	out, err := t.tool(ctx, t.dir, "buf", "breaking", "--against", baseline)
+// apiName matches a finding in the public API, and the first name that it quotes.
+var apiName = regexp.MustCompile(`^proto/carillon/v1/.*?"([A-Za-z]\w*)"`)
+
+// compareProto runs buf breaking. A change to the encodings or the stored format is never allowed. The other rules of the tree's
+// buf.yaml protect generated code, and the changelog can announce such a change in the public API.
+func compareProto(ctx context.Context, t *tree, baseline string) (changes []change, err error) {
+	const encodingRules = `{"version": "v2", "modules": [{"path": "proto"}], "breaking": {"use": ["WIRE_JSON"], "ignore": ["proto/google"]}}`
+	ofEncodings, err := findBreaks(ctx, t, baseline, "--config", encodingRules)
+	if err != nil {
+		return nil, err
+	}
+	all, err := findBreaks(ctx, t, baseline)
+	for _, finding := range all {
+		c := change{text: finding}
+		if match := apiName.FindStringSubmatch(finding); match != nil {
+			c.name = match[1]
+		}
+		changes = append(changes, c)
+	}
+	for _, finding := range ofEncodings {
+		changes = append(changes, change{text: finding})
+	}
+	return changes, err
+}
+
+func findBreaks(ctx context.Context, t *tree, baseline string, flags ...string) ([]string, error) {
+	out, err := t.tool(ctx, t.dir, "buf", append([]string{"breaking", "--against", baseline}, flags...)...)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == bufFoundProblems && len(out) > 0 {
 		return lines(out), nil
 	}
@@ -29,7 +55,7 @@ func compareProto(ctx context.Context, t *tree, baseline string) ([]string, erro
 }
 
 // listRoutes lists the google.api.http bindings, from which the server builds its REST router. buf breaking ignores them.
-func listRoutes(ctx context.Context, t *tree) ([]string, error) {
+func listRoutes(ctx context.Context, t *tree) ([]item, error) {
 	out, err := t.tool(ctx, t.dir, "buf", "build", "--exclude-source-info", "--as-file-descriptor-set", "-o", "-")
 	if err != nil {
 		return nil, err
@@ -38,7 +64,7 @@ func listRoutes(ctx context.Context, t *tree) ([]string, error) {
 	if err := proto.Unmarshal(out, &set); err != nil {
 		return nil, fmt.Errorf("decode the output of buf build: %w", err)
 	}
-	var routes []string
+	var routes []item
 	for _, file := range set.GetFile() {
 		for _, service := range file.GetService() {
 			for _, method := range service.GetMethod() {
@@ -47,8 +73,10 @@ func listRoutes(ctx context.Context, t *tree) ([]string, error) {
 					continue
 				}
 				for _, binding := range append([]*annotations.HttpRule{rule}, rule.GetAdditionalBindings()...) {
-					routes = append(routes, fmt.Sprintf("%s %s.%s.%s body=%q response_body=%q", verbAndPath(binding),
-						file.GetPackage(), service.GetName(), method.GetName(), binding.GetBody(), binding.GetResponseBody()))
+					route := verbAndPath(binding)
+					_, path, _ := strings.Cut(route, " ")
+					routes = append(routes, item{fmt.Sprintf("%s %s.%s.%s body=%q response_body=%q", route,
+						file.GetPackage(), service.GetName(), method.GetName(), binding.GetBody(), binding.GetResponseBody()), path})
 				}
 			}
 		}

@@ -40,7 +40,9 @@ func recordFixture(ctx context.Context, t *tree, dir string) (err error) {
 	if r.continuous, err = r.continuousBackup(r.workDir(continuousArchive), t.scratch); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{r.recordKilled, r.recordStopped, r.recordEncrypted, r.recordRestored, r.recordContinuous} {
+	for _, step := range []func(context.Context) error{
+		r.recordKilled, r.recordStopped, r.recordEncrypted, r.recordRestored, r.recordContinuous, r.recordKilledInSplit, r.recordKilledCluster,
+	} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -90,6 +92,8 @@ func (r *recorder) recordKilled(ctx context.Context) error {
 		populateCleanupAndUpgradeWait(s, &r.report)
 		populateScheduleSet(s)
 		populateStoppedConnector(s, &r.report)
+		populateStepOutcomes(s, &r.report)
+		populateDefaults(s, &r.report)
 		populateSplit(s, &r.report)
 		r.OpenLeases = append(r.OpenLeases, populateAfterOutage(s)...)
 		observeWhenSettled(s, r.Requests)

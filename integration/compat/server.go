@@ -51,12 +51,16 @@ func (f *fixture) serve(ctx context.Context, dir, clock string, signal os.Signal
 	}
 	defer func() { _ = node.Kill() }() // in case script ends the test
 	s := &server{ctx: ctx, schema: f.schema, token: f.Token, node: node}
-	s.err = node.AwaitReady(ctx, waitLimit, http.DefaultClient, "http")
+	s.err = awaitReady(ctx, node)
 	verify(s)
 	script(s)
 	verify(s)
 	// A killed server leaves its address behind. Whoever opens the directory next must not call that port.
 	return errors.Join(s.stop(signal), os.RemoveAll(node.AddressFile()))
+}
+
+func awaitReady(ctx context.Context, node *launch.Server) error {
+	return node.AwaitReady(ctx, waitLimit, http.DefaultClient, "http")
 }
 
 func releasedSchema(image string) (*protoregistry.Files, error) {

@@ -300,7 +300,7 @@ def test_every_attempt_gets_the_stored_values_from_all_pages(make_app, proxy, wo
     def replay():
         job = current()
         large = [job.run(str(n), lambda: str(job.attempt) * 250_000)[0] for n in range(14)]
-        seen.append((set(large), job.run("typed", pay, cents=job.attempt), job.run("plain", lambda: (1, 2))))
+        seen.append((set(large), job.run("typed", pay, cents=job.attempt), job.run("plain", lambda: [1, 2])))
         if job.attempt == 1:
             raise carillon.Snooze(0)
 

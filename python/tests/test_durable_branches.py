@@ -289,7 +289,7 @@ def test_a_blocking_wait_suspends_an_async_task(app, work):
     @app.task
     async def blocking(in_thread):
         job = current()
-        return job.run("a", int), await asyncio.to_thread(job.wait, "go") if in_thread else job.wait("go")
+        return [job.run("a", int), await asyncio.to_thread(job.wait, "go") if in_thread else job.wait("go")]
 
     work(app, linger=0)
     for in_thread in (False, True):

@@ -3,7 +3,6 @@ import { Kind } from "@carillon-scheduler/client";
 
 export const sendMail = new Kind<{ to: string }, string>("send-mail", {
   queue: "mail",
-  strict: true,
   parse(value) {
     const to = (value as { to?: unknown } | null)?.to;
     if (typeof to !== "string") {

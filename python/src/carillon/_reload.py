@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ._signals import on_stop_signals
+from ._signals import Shutdown, on_stop_signals
 from ._sources import is_library
 
 _SUPERVISOR = "CARILLON_RELOAD_SUPERVISOR"
@@ -48,7 +48,7 @@ class _Supervisor:
 
     def run(self) -> int:
         """Returns the exit status."""
-        with on_stop_signals(self._stop):
+        with on_stop_signals(Shutdown(), self._stop):
             for changed in _changes():
                 if changed and not self._is_stopping:
                     self._reload(changed)

@@ -13,7 +13,7 @@ test("a one-time run refuses a renamed step until that is repeated", async ({ pa
   await page.getByRole("button", { name: "Resume the run" }).click();
   await expect(page.getByRole("main")).toContainText('step "charge" has succeeded for 2 of 3 items, but was removed or renamed');
   await page.goBack();
-  await page.getByRole("checkbox", { name: "charge" }).check();
+  await page.getByRole("checkbox", { name: "charge", exact: true }).check();
   await page.getByRole("button", { name: "Resume the run" }).click();
   await expect(page.getByRole("main")).toContainText("Repeated charge.");
   expect((await work()).headers).toMatchObject({ "carillon-step": "debit", "carillon-item": "0" });

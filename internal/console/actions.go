@@ -49,6 +49,8 @@ type confirmation struct {
 	Facts []fact
 	// Checkboxes has the field names and the labels of options that the visitor can add.
 	Checkboxes []fact
+	// Inputs is like Checkboxes, for optional text.
+	Inputs []fact
 	// Button is the label of the button that confirms. If it is empty, there is nothing to confirm and the page only leads back.
 	Button        string
 	IsDestructive bool

@@ -21,7 +21,7 @@ type deadLetterAction struct {
 	// verb and past are as in "Purge" and "purged". effect describes the action, and skipped why it may leave some dead letters.
 	verb, past, effect, skipped string
 	isDestructive               bool
-	options                     []fact
+	options, inputs             []fact
 	// run starts the task or reports its progress.
 	run func(s deadTarget) (*v1.Task, error)
 }
@@ -60,17 +60,25 @@ func requeueDeadLetters(r *request) error {
 	return deadLetterAction{
 		verb: "Requeue", past: "requeued", effect: "Each becomes ready again in its own queue, with a full set of attempts.",
 		skipped: "The others were already handled or could not be requeued.",
-		options: []fact{{currentDefinitionField, "Use the current definition of each job, including its queue"}},
+		options: []fact{
+			{currentDefinitionField, "Use the current definition of each job, including its queue"},
+			{detachField, "Include children whose parents may have compensated for them"},
+		},
+		inputs: []fact{{"repeat_steps", "Workflow steps to repeat"}, {"keep_steps", "Workflow steps to keep"}},
 		run: func(s deadTarget) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
 				Where: s.where, Filter: s.filter, Group: s.group, Sequence: s.sequence,
 				RequestId: r.requestID(), RequestedBy: r.actorName(),
-				UseCurrentDefinition: r.value(currentDefinitionField) != "",
+				UseCurrentDefinition: r.value(currentDefinitionField) != "", Detach: r.value(detachField) != "",
+				RepeatSteps: stepNames(r.value("repeat_steps")), KeepSteps: stepNames(r.value("keep_steps")),
 			})
 			return res.GetTask(), err
 		},
 	}.serve(r)
 }
+
+// stepNames splits names that are separated by commas or spaces.
+func stepNames(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 func purgeDeadLetters(r *request) error {
 	return deadLetterAction{
@@ -135,6 +143,7 @@ func (a deadLetterAction) preview(r *request, where *v1.ExecutionFilter) error {
 	amount := plural(res.Count, "dead letter")
 	c := confirmation{
 		Title: fmt.Sprintf("%s %s?", a.verb, amount), Button: a.verb + " " + amount, IsDestructive: a.isDestructive, Checkboxes: a.options,
+		Inputs: a.inputs,
 		Text:   []string{a.effect, "Executions that become dead letters after this preview are left alone."},
 		Facts:  deadLetterFacts(r, res),
 		Fields: pairs(append(pinTimes(where), "previewed", strconv.FormatUint(res.Count, 10), requestIDField, rand.Text())...),

@@ -202,6 +202,7 @@ func requeueExecution(r *request) error {
 	res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
 		ExecutionIds: []string{r.value("id")}, RequestId: r.requestID(), RequestedBy: r.actorName(),
 		UseCurrentDefinition: r.value(currentDefinitionField) != "", RepeatSteps: r.form["repeat_step"], Forget: r.form["forget"],
+		KeepSteps: r.form["keep_step"], Detach: r.value(detachField) != "",
 	})
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 
 const (
 	currentDefinitionField = "use_current_definition"
+	detachField            = "detach"
 	// repairedField has the id of the dead letter that the job editor returns to.
 	repairedField = "execution"
 )
@@ -20,8 +21,10 @@ type repairView struct {
 	AlwaysAdopts bool
 	// Repeatable names the steps that have run.
 	Repeatable []string
-	// HasCleanedUp is set if one of them is a cleanup step.
-	HasCleanedUp bool
+	// Compensation names one of them that may have undone the work of others, because it runs after failures too.
+	Compensation string
+	// MayNeedKeeping is set if the requeue may have to name the steps that it keeps.
+	MayNeedKeeping bool
 }
 
 // loadRepair returns nil if the job is gone or cannot be read. graph is nil unless e is a workflow run.
@@ -42,11 +45,15 @@ func loadRepair(r *request, e *v1.Execution, graph *stepGraph) *repairView {
 		repair.EditAddress += "#field-steps"
 	}
 	for _, step := range graph.Nodes {
-		if step.Items > 0 {
-			repair.Repeatable = append(repair.Repeatable, step.Name)
-			repair.HasCleanedUp = repair.HasCleanedUp || step.When == v1.StepCondition_STEP_CONDITION_CLEANUP
+		if step.Items == 0 {
+			continue
+		}
+		repair.Repeatable = append(repair.Repeatable, step.Name)
+		if step.When > v1.StepCondition_STEP_CONDITION_SUCCEEDED {
+			repair.Compensation = step.Name
 		}
 	}
+	repair.MayNeedKeeping = repair.Compensation != "" || job.Version != e.JobVersion
 	return repair
 }
 

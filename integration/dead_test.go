@@ -62,7 +62,7 @@ func TestAJobThatKillsItsWorkers(t *testing.T) {
 	}
 }
 
-// Each dead letter stays as long as its queue said when it died, whatever the retention of history is, and no longer.
+// Each dead letter stays as long as its queue said when it died, whatever the retention of history is. By default it never expires.
 func TestDeadLettersStayAsLongAsTheirQueueSays(t *testing.T) {
 	parallel(t)
 	s := startVirtual(t, march)
@@ -70,7 +70,7 @@ func TestDeadLettersStayAsLongAsTheirQueueSays(t *testing.T) {
 	s.cli("queues", "create", "usual", "--retention", "1h")
 	s.cli("queues", "create", "long")
 	s.cli("queues", "update", "long", "--dead-retention", "60d")
-	queues := []string{"brief", "usual", "long"}
+	queues := []string{"brief", "long", "usual"}
 	for _, queue := range queues {
 		s.create(&carillonv1.JobSpec{Id: queue, Queue: queue, Schedule: at(march), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	}
@@ -89,7 +89,7 @@ func TestDeadLettersStayAsLongAsTheirQueueSays(t *testing.T) {
 			}
 		}
 	}
-	for i, kept := range []time.Duration{2 * time.Hour, 30 * 24 * time.Hour, 60 * 24 * time.Hour} {
+	for i, kept := range []time.Duration{2 * time.Hour, 60 * 24 * time.Hour} {
 		left(kept-time.Minute, queues[i:])
 		left(kept+time.Minute, queues[i+1:])
 	}

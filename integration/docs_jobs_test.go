@@ -9,9 +9,7 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 	parallel(t)
 	const page, views = "../docs/guides/jobs.md", "../docs/guides/inspecting.md"
 	r := newReader(t, startServer(t, "", "--shards", "4"))
-	enqueueing := fences(t, page, "Enqueueing", 2)
-	r.types(enqueueing[0].text)
-	r.outputs(enqueueing[1].text, "25 attempts")
+	r.types(fences(t, page, "Enqueueing", 1)[0].text)
 	keyed := fences(t, page, "Unique and debounced jobs", 2)
 	r.outputs(keyed[0].text, "created", "exists", "replaced")
 	r.outputs(keyed[1].text, "created")
@@ -40,7 +38,7 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 	r.outputs(fences(t, page, "Retention", 1)[0].text, "receipts", "ping")
 	r.types("carillon queues delete billing") // an earlier example paused it
 	r.outputs(fences(t, "../docs/guides/workers.md", "Retries", 1)[0].text, "charge-7")
-	r.outputs("carillon jobs get charge-8", "25 attempts, first after 30s")
+	r.outputs("carillon jobs get charge-8", "150 attempts, first after 30s")
 	for _, block := range fences(t, "../docs/guides/workers.md", "Attempt timeout", 2) {
 		r.types(block.text)
 	}

@@ -280,7 +280,7 @@ func TestGoClientGuideExamples(t *testing.T) {
 	mail := r.module(fences(t, gettingStarted, "Run a Go worker", 3)[0].text)
 	produce := fences(t, "../docs/guides/go-client.md", "Creating jobs", 1)[0].text
 	work := fences(t, "../docs/guides/go-client.md", "Running a worker", 1)[0].text
-	typed := fences(t, "../docs/guides/go-client.md", "Typed jobs", 5)
+	typed := fences(t, "../docs/guides/go-client.md", "Typed jobs", 4)
 	r.writes(filepath.Join(mail, "main.go"), `package main
 
 import (
@@ -292,10 +292,7 @@ import (
 	"syscall"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/carillon-scheduler/carillon/client"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 `+typed[0].text+`
@@ -313,11 +310,6 @@ func produceTyped(ctx context.Context, c *client.Client) error {
 func createAndWait(ctx context.Context, c *client.Client) error {
 `+typed[3].text+`
 	fmt.Println("in one request:", result, receipt.ID != "")
-	return err
-}
-
-func createQueue(ctx context.Context, c *client.Client) error {
-`+typed[4].text+`
 	return err
 }
 
@@ -346,7 +338,7 @@ func main() {
 		log.Fatal(err)
 	}
 	go workTyped(context.Background(), c)
-	for _, step := range []func(context.Context, *client.Client) error{createQueue, produceTyped, createAndWait} {
+	for _, step := range []func(context.Context, *client.Client) error{produceTyped, createAndWait} {
 		if err := step(context.Background(), c); err != nil {
 			log.Fatal(err)
 		}

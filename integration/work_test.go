@@ -228,7 +228,7 @@ func TestW3StoppedWorkOfAProgram(t *testing.T) {
 	parallel(t)
 	s := startVirtual(t, march)
 	s.create(&carillonv1.JobSpec{
-		Id: "w3", Queue: "w3", Schedule: at(s.now()), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}, Lease: durationpb.New(2 * time.Second),
+		Id: "w3", Queue: "w3", Schedule: at(s.now()), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}, Lease: durationpb.New(2 * time.Second),
 	})
 	began, goOn := fifo(t), fifo(t)
 	script := fmt.Sprintf("echo $$ > %s; cat %s; echo ' done'", began, goOn)
@@ -291,7 +291,7 @@ func TestProgramThatIsSignalledWithItsWorkerIsReleased(t *testing.T) {
 	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	for name, trap := range map[string]string{"dies": "", "cleans-up": "trap 'sleep 1; exit 143' TERM; "} {
-		s.create(&carillonv1.JobSpec{Id: name, Queue: name, Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+		s.create(&carillonv1.JobSpec{Id: name, Queue: name, Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}})
 		began := fifo(t)
 		w := s.work(name, trap+"echo $$ > "+began+"; while :; do sleep 0.05; done", "--grace", "1h")
 		pid, err := strconv.Atoi(said(t, began))

@@ -73,7 +73,7 @@ func TestW2ThawedWorkerIsRefused(t *testing.T) {
 func TestW3ReleasedAttemptIsNotCounted(t *testing.T) {
 	parallel(t)
 	s := startServer(t, "", "--shards", "4")
-	s.create(&carillonv1.JobSpec{Id: "w3", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
+	s.create(&carillonv1.JobSpec{Id: "w3", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2}})
 	for range 3 {
 		lease := s.claimOne("leaving", "default")
 		if lease.GetAttempt() != 1 {
@@ -126,7 +126,7 @@ func TestW3StoppedWorker(t *testing.T) {
 		}
 	}
 	s.create(&carillonv1.JobSpec{
-		Id: "w3", Schedule: at(s.now()), Lease: durationpb.New(2 * time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1},
+		Id: "w3", Schedule: at(s.now()), Lease: durationpb.New(2 * time.Second), Retry: &carillonv1.RetryPolicy{MaxAttempts: 2},
 	})
 	work(-1, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
 		<-ctx.Done()

@@ -51,6 +51,9 @@ func startWith(t *testing.T, parent client.Job, options ...clienttest.Option) *f
 	f := &fixture{Server: clienttest.Start(t, options...), t: t}
 	f.config = client.WorkerConfig{Queues: []string{"default"}, Concurrency: 1, Logger: slog.New(slog.DiscardHandler)}
 	parent.ID = "parent"
+	if parent.Retry == nil {
+		parent.Retry = &client.RetryPolicy{MaxAttempts: 5} // which are spent within a minute
+	}
 	f.must(f.Client().Create(t.Context(), parent))
 	return f
 }

@@ -225,7 +225,7 @@ func shutdown(s scene) {
 func graceExpires(s scene) {
 	finish := newGate(s.t)
 	long := step{Name: "long", Gate: string(finish)}
-	s.create(client.Job{Queue: queue, Retry: &client.RetryPolicy{MaxAttempts: 1}}, long)
+	s.create(client.Job{Queue: queue}, long)
 	s.makeDue()
 	worker := s.lang.work(s.t, startProxy(s.t, s.node).address, queue, 2, time.Second)
 	worker.awaitAttempt(long.Name, 1)

@@ -164,7 +164,7 @@ test("a release is not counted", async () => {
     return String(e.attempt);
   };
   await working(carillon, { queues: ["released"] }, handler, async () => {
-    await carillon.jobs.createJob({ job: { id: "released", queue: "released", schedule: after(0), retry: { maxAttempts: 1 } } });
+    await carillon.jobs.createJob({ job: { id: "released", queue: "released", schedule: after(0), retry: { maxAttempts: 2 } } });
     await reaches(carillon, "released", ExecutionState.SUCCEEDED);
   });
   assert.equal(new TextDecoder().decode((await execution(carillon, "released")).result), "1");
@@ -280,7 +280,7 @@ test("a handler's mistake fails its attempt and no other", async () => {
 });
 
 test("a stopped worker lets handlers finish, then gives back uncounted", async () => {
-  const job = { id: "given-back", queue: "given-back", schedule: after(0), retry: { maxAttempts: 1 } };
+  const job = { id: "given-back", queue: "given-back", schedule: after(0), retry: { maxAttempts: 2 } };
   const handler = (_: Execution, signal: AbortSignal) =>
     new Promise<void>((_resolve, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
   await working(carillon, { queues: [job.queue], graceMs: 0 }, handler, async () => {

@@ -120,6 +120,7 @@ func (r *recorder) stepOutcome(e *storagev1.Execution) *storagev1.Command {
 	suspension.ReceivedOrder = new(uint32(1))
 	failure := func(attempt uint32) *storagev1.JournalWrite { return durableFailure("ship", attempt, r.oneIn(3)) }
 	return pick(r,
+		writesUnder(e, caughtFailure("ship", 1)),
 		writesUnder(e, failure(1)), writesUnder(e, failure(1), failure(2)), writesUnder(e, failure(1), durableRun("ship", "sent")),
 		writesUnder(e, durableFinish("settle", "approved", "first", "ship"), &storagev1.JournalWrite{Interrupted: []string{"ship"}}),
 		reportCommand(failedStepReport(e, "ship")), reportCommand(suspension))

@@ -16,7 +16,8 @@ func (m *modelTest) drawCall(j *modelJournal) *storagev1.JournalWrite {
 		failures = x.failures
 	}
 	return choose(m,
-		durableRun("ship", "sent"), durableFailure("ship", failures+1, m.oneIn(4)), durableFailure("ship", max(failures, 1), false))
+		durableRun("ship", "sent"), durableFailure("ship", failures+1, m.oneIn(4)), durableFailure("ship", max(failures, 1), false),
+		caughtFailure("ship", failures+1))
 }
 
 func (x *modelEntry) isFurtherCall(w *storagev1.JournalWrite) bool {

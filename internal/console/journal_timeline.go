@@ -148,6 +148,9 @@ func (row *journalRow) setOutcome(r *request, e *v1.Execution) {
 		row.Protected = "error"
 	}
 	row.protection = r.protectionOf(row.Redacted && row.Protected != "", e.Tenant, e.Queue)
+	if row.State == v1.JournalState_JOURNAL_STATE_FAILED { // its result has details that only an SDK reads
+		return
+	}
 	if isPlainText(row.Result) {
 		row.Value = truncate(maxShownEntryText, string(row.Result))
 	}

@@ -39,7 +39,10 @@ func showJournal(ctx context.Context, c *cmd.Call) error {
 func journalRow(entry *carillonv1.JournalEntry) []string {
 	added, value := entry.CreateTime, cell.Data(entry.Result)
 	isDone := entry.State == carillonv1.JournalState_JOURNAL_STATE_DONE
-	if entry.Redacted && isDone {
+	switch {
+	case !isDone: // a failed function has details that only its SDK reads
+		value = cell.Data(nil)
+	case entry.Redacted:
 		value = cell.Hidden
 	}
 	details := []string{entry.ChildJobId, statename.EntryDetail(entry), statename.StepPolicy(entry.Policy, cell.Rounded)}

@@ -28,6 +28,7 @@ func (rc *Recorder) recordCall(
 	entry := old.CloneVT()
 	if old == nil {
 		entry = &storagev1.JournalEntry{Name: w.Name, Kind: storagev1.JournalKind_JOURNAL_KIND_RUN, Attempt: e.Attempt}
+		entry.RecordsFailures = w.RecordsFailures
 	}
 	entry.RunTimeUs, entry.DeadlineMs = w.RunTimeUs, 0
 	if w.Policy != nil {
@@ -64,7 +65,7 @@ func describeFailure(entry *storagev1.JournalEntry, w *storagev1.JournalWrite, n
 	f := w.Failure
 	entry.Failures, entry.Error, entry.ErrorType, entry.TimedOut = f.Attempt, bound.Clip(f.Error), f.ErrorType, f.TimedOut
 	if f.NonRetryable || f.Attempt >= w.Policy.MaxAttempts {
-		entry.State = storagev1.JournalState_JOURNAL_STATE_FAILED
+		entry.State, entry.Value = storagev1.JournalState_JOURNAL_STATE_FAILED, w.Value
 		return
 	}
 	delayMS := w.DelayMs

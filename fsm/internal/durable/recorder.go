@@ -45,6 +45,9 @@ func (rc *Recorder) Record(w *storagev1.JournalWrite) result.Item {
 	if !hasOutcomes {
 		w = withoutOutcomes(w)
 	}
+	if rc.Tx.Meta.Level < bound.SafeDefaultsLevel && (w.RecordsFailures || w.Failure != nil && len(w.Value) > 0) {
+		w = withoutDetails(w)
+	}
 	if r := writeRefusal(w); r != nil {
 		return result.Item{Refusal: r}
 	}
@@ -70,6 +73,16 @@ func withoutOutcomes(w *storagev1.JournalWrite) *storagev1.JournalWrite {
 		ExecutionId: w.ExecutionId, Fencing: w.Fencing, Name: w.Name, Kind: w.Kind, Value: w.Value,
 		UntilMs: w.UntilMs, DelayMs: w.DelayMs, HasDelay: w.HasDelay, Signals: w.Signals, Children: w.Children, Child: w.Child,
 	}
+}
+
+// withoutDetails returns w without what has an effect only from bound.SafeDefaultsLevel.
+func withoutDetails(w *storagev1.JournalWrite) *storagev1.JournalWrite {
+	w = w.CloneVT()
+	w.RecordsFailures = false
+	if w.Failure != nil && len(w.Value) <= bound.MaxResultBytes { // a larger value is refused at every level
+		w.Value = nil
+	}
+	return w
 }
 
 func (rc *Recorder) write(e *storagev1.Execution, j *journals.Journal, w *storagev1.JournalWrite) result.Item {
@@ -109,6 +122,7 @@ func (rc *Recorder) interrupt(e *storagev1.Execution, j *journals.Journal, names
 // add adds a sleep, a wait or a child.
 func (rc *Recorder) add(e *storagev1.Execution, j *journals.Journal, w *storagev1.JournalWrite) result.Item {
 	entry := &storagev1.JournalEntry{Name: w.Name, Kind: w.Kind, State: storagev1.JournalState_JOURNAL_STATE_PENDING, Attempt: e.Attempt}
+	entry.RecordsFailures = w.RecordsFailures
 	if w.Kind != storagev1.JournalKind_JOURNAL_KIND_CHILD {
 		if r := rc.beginWait(j, entry, w); r != nil {
 			return result.Item{Refusal: r}

@@ -16,7 +16,7 @@ func JournalEntry(e *storagev1.JournalEntry) *carillonv1.JournalEntry {
 		Error: e.Error, Attempt: e.Attempt, CreateTime: Time(e.CreatedMs), FinishTime: OptionalTime(e.FinishedMs),
 		Deadline: OptionalTime(e.DeadlineMs), Signals: e.Signals, Children: e.Children, ReceivedSignal: e.ReceivedSignal,
 		FinishedChild: e.FinishedChild, ChildJobId: e.ChildJobId, SentBy: e.SentBy, FinishOrder: e.FinishOrder,
-		Failures: e.Failures, ErrorType: e.ErrorType, TimedOut: e.TimedOut, Interrupted: e.Interrupted,
+		Failures: e.Failures, ErrorType: e.ErrorType, TimedOut: e.TimedOut, Interrupted: e.Interrupted, RecordsFailures: e.RecordsFailures,
 	}
 	if p := e.Policy; p != nil {
 		out.Policy = &carillonv1.StepPolicy{

@@ -26,6 +26,8 @@ func parseFailure(v *validate.Violations, w *storagev1.JournalWrite, f *carillon
 		Error:     apierror.CutText(f.Error, limits.MaxErrorBytes),
 		ErrorType: apierror.CutText(f.ErrorType, limits.MaxStepErrorTypeBytes),
 	}
+	w.Value = f.Details
+	v.Size("failure.details", len(w.Value), limits.MaxResultBytes)
 	w.Policy, w.RunTimeUs = parsePolicy(v, "failure.policy", f.Policy), parseRunTime(v, "failure.run_time", f.RunTime)
 	w.DelayMs, w.HasDelay = v.Duration("failure.retry_after", f.RetryAfter, 0, 0, limits.MaxRetryDelay), f.RetryAfter != nil
 }

@@ -98,6 +98,9 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 		if item.GetFailure() != nil && err == nil {
 			err = s.Level.RequireLevel(ctx, fsm.StepOutcomeLevel, "failure")
 		}
+		if len(item.GetFailure().GetDetails()) > 0 && err == nil {
+			err = s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "recording the caught error of a step without a policy")
+		}
 		if item.GetInterruption() != nil && err == nil {
 			err = s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "interruption")
 		}
@@ -114,7 +117,7 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 // parseWrite translates an item, except for the definition of a child.
 func parseWrite(v *validate.Violations, item *carillonv1.RecordJournalItem, fencing uint64, nowMS int64) *storagev1.JournalWrite {
 	w := &storagev1.JournalWrite{ExecutionId: item.GetExecutionId(), Fencing: fencing, Name: item.GetName(), HadRoom: item.GetHadRoom()}
-	w.WithKeyScope = item.GetWithKeyScope()
+	w.WithKeyScope, w.RecordsFailures = item.GetWithKeyScope(), item.GetRecordsFailures()
 	if interruption := item.GetInterruption(); interruption != nil {
 		parseInterruption(v, w, interruption)
 		return w

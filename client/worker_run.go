@@ -342,7 +342,11 @@ func (o *outcome) succeeded() bool { return o.item.GetSucceeded() != nil }
 func outcomeOf(ctx context.Context, e *Execution, result []byte, err error) *outcome {
 	end := &outcome{name: "succeeded", item: &carillonv1.CompleteItem{ExecutionId: e.id, LeaseToken: e.token}}
 	if err == nil {
-		end.item.Outcome = &carillonv1.CompleteItem_Succeeded{Succeeded: &carillonv1.Succeeded{Result: result}}
+		succeeded := &carillonv1.Succeeded{Result: result}
+		if calls := e.durableCalls(); calls != nil {
+			succeeded.LostChildren = calls.LostChildren()
+		}
+		end.item.Outcome = &carillonv1.CompleteItem_Succeeded{Succeeded: succeeded}
 		return end
 	}
 	var (

@@ -43,7 +43,7 @@ func ForceReplays(t testing.TB) client.Middleware {
 			before, _ := previous.([]string)
 			if missing := without(before, names); len(missing) > 0 {
 				err = fmt.Errorf("the handler of job %s is not deterministic: a replay left out the durable calls %q, and added %q; "+
-					"put whatever may differ between runs into durable.Run, and use durable.RunWith for a step whose error is handled",
+					"put whatever may differ between runs into durable.Run",
 					e.JobID, missing, without(names, before))
 				t.Errorf("clienttest: %v", err)
 				calls.FailPermanently(err)

@@ -60,7 +60,7 @@ func Start[A, R any](ctx context.Context, name string, kind client.Kind[A, R], a
 }
 
 // StartJob creates a child job unless the journal has it, and does not wait for it. The child
-// is cancelled if its parent ends first, other than as a dead letter.
+// keeps running if its parent succeeds, unless it has lost a race. It is cancelled with its parent.
 //
 // The job may be a workflow. It must be a one-shot job in the parent's tenant, without an id,
 // CreateBefore, or an idempotency, unique, debounce or sequence key. The worker needs a producer's
@@ -141,7 +141,7 @@ func (c Child[R]) outcome(call *journal.Call, entry *carillonv1.JournalEntry) (o
 }
 
 // First returns the first of 1 to 100 children to end, with or without success, or [ErrSuspended]
-// until one does. The others keep running. The timeout and ok are as for [Wait].
+// until one does. The others run until the parent ends. The timeout and ok are as for [Wait].
 func First[R any](ctx context.Context, name string, timeout time.Duration, children ...Child[R]) (first Child[R], ok bool, err error) {
 	call, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_WAIT)
 	if err != nil {

@@ -20,9 +20,8 @@
 // # Errors
 //
 // A [StepError], a [ChildError] and [ErrCancelled] are recorded, so every replay returns them
-// too, and the handler may compensate for them. The error of a function of [Run] is not recorded:
-// the next attempt calls the function again, and it may then succeed. Use [RunWith] for a step
-// whose failure selects what the handler does next.
+// too, and the handler may compensate for them. So is the error of a function of [Run], as soon as
+// the handler goes on after it. A step that follows a failure waits for the steps that are in progress.
 //
 // Any other error, such as [ErrSuspended], decides how the attempt ends even if the handler
 // ignores it, and all later calls return it too. Misuse or an exceeded limit makes the execution
@@ -41,8 +40,8 @@
 // resumes. Cancelling the context of a plain goroutine ends its wait.
 //
 // If the handler returns while calls are pending, their waits are abandoned, and the attempt ends
-// when the running functions have been recorded. A function's error takes precedence over a
-// suspension if the handler returns it.
+// when the running functions have been recorded. A function's unrecorded error takes precedence over
+// a suspension if the handler returns it.
 package durable
 
 import (

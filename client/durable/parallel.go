@@ -30,7 +30,7 @@ func Parallel(ctx context.Context, branches ...func(context.Context) error) erro
 //
 // The contexts of the other branches are then cancelled, and their pending waits and later calls
 // return an error that matches [context.Canceled]. Race returns when they have returned. A function
-// that succeeds nevertheless is recorded, and children keep running.
+// that succeeds nevertheless is recorded, and their children run until the handler ends.
 func Race(ctx context.Context, name string, branches ...func(context.Context) error) (winner int, err error) {
 	call, err := journal.BeginEntry(ctx, name, carillonv1.JournalKind_JOURNAL_KIND_RUN)
 	if err != nil {

@@ -37,13 +37,18 @@ func sendBesideWait(ctx context.Context) error {
 	return group.Wait()
 }
 
-// besideWait runs a branch after its sibling is suspended, and ignores the error of Parallel.
+// besideWaitReturning runs a branch after its sibling is suspended.
+func besideWaitReturning(ctx context.Context, branch func(context.Context) error) error {
+	suspended := make(chan struct{})
+	return durable.Parallel(ctx,
+		func(ctx context.Context) error { defer close(suspended); return awaitReply(ctx) },
+		func(ctx context.Context) error { <-suspended; return branch(ctx) })
+}
+
+// besideWait is like besideWaitReturning, but ignores the error.
 func besideWait(branch func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		suspended := make(chan struct{})
-		_ = durable.Parallel(ctx,
-			func(ctx context.Context) error { defer close(suspended); return awaitReply(ctx) },
-			func(ctx context.Context) error { <-suspended; return branch(ctx) })
+		_ = besideWaitReturning(ctx, branch)
 		return nil
 	}
 }
@@ -55,9 +60,9 @@ func TestOnlyRealErrorsOverrideASuspension(t *testing.T) {
 		attempts uint32
 		handle   func(context.Context) error
 	}{
-		"joined": {"EOF", 2, func(ctx context.Context) error { return errors.Join(failToSend(ctx), awaitReply(ctx)) }},
+		"joined": {"", 1, func(ctx context.Context) error { return errors.Join(failToSend(ctx), awaitReply(ctx)) }},
 		"formatted": {"send: EOF", 1, func(ctx context.Context) error {
-			err, _ := failToSend(ctx), awaitReply(ctx)
+			err := besideWaitReturning(ctx, failToSend)
 			return client.NonRetryable(fmt.Errorf("send: %v", err))
 		}},
 		"handled": {"", 1, func(ctx context.Context) error { _ = failToSend(ctx); return fmt.Errorf("wait: %v", awaitReply(ctx)) }},

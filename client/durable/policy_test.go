@@ -153,16 +153,3 @@ func TestAPolicyIsCheckedBeforeItsFunctionIsCalled(t *testing.T) {
 		}
 	}
 }
-
-func TestLikelyMistakesGetAWarning(t *testing.T) {
-	f := start(t)
-	f.noteWarnings()
-	f.work(func(ctx context.Context) error {
-		_ = failToSend(ctx)
-		_ = failToSend(ctx)
-		f.note("retried")
-		return errorOf(durable.Run(ctx, "refund", returning(1)))
-	})
-	f.Advance(time.Second)
-	f.expectEvents("retried", "warning about send")
-}

@@ -46,12 +46,12 @@ func (a *Attempt) overriding(b *Branch, returned error) error {
 	return b.override
 }
 
-// functionErrorIn returns the error of one of the branch's functions that err wraps, or nil.
+// functionErrorIn returns the unrecorded error of one of the branch's functions that err wraps, or nil.
 func (a *Attempt) functionErrorIn(b *Branch, err error) error {
 	a.mu.Lock()
 	failures := b.failures
 	a.mu.Unlock() // the methods of an error may panic
-	if i := slices.IndexFunc(failures, func(failure error) bool { return wraps(err, failure) }); i >= 0 {
+	if i := slices.IndexFunc(failures, func(failure error) bool { return !isRecorded(failure) && wraps(err, failure) }); i >= 0 {
 		return failures[i]
 	}
 	return nil

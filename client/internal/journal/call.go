@@ -37,14 +37,24 @@ type Call struct {
 	branch    *Branch
 	// name is empty, and own is nil, if the call has no entry of its own.
 	name string
+	// step is the name that the handler gave, which the further tries of a step without a policy share.
+	step string
 	kind carillonv1.JournalKind
 	own  *record
 	// needs has the entries whose outcomes it returns.
 	needs []*record
 	// isWait is set for a sleep, a wait and the results of children.
 	isWait bool
-	// isWithheld is set while a call without an entry waits for the release of the interruption.
+	// isWithheld is set while a call without an entry waits for the release of the interruption, or for openGates.
 	isWithheld bool
+	// follows has the unrecorded errors that it may be a reaction to, and receivedOrder is the attempt's when it began.
+	follows       []*stepError
+	receivedOrder uint32
+	// isDeferred is set while it follows a failure and waits for the steps in progress.
+	isDeferred, hasAwaitedReplay bool
+	// lacksPolicy is set for a step without one, and unrecorded once its function has failed.
+	lacksPolicy bool
+	unrecorded  *stepError
 	// mayCompensate is set for a step that began after the handler had seen a failure.
 	mayCompensate bool
 	phase         phase
@@ -140,7 +150,7 @@ func BeginEntry(ctx context.Context, name string, kind carillonv1.JournalKind) (
 	if err != nil {
 		return nil, err
 	}
-	c.name, c.kind = name, kind
+	c.name, c.step, c.kind = name, name, kind
 	if err := c.takeName(); err != nil {
 		defer c.End()
 		return nil, c.FailPermanently(err)
@@ -155,6 +165,9 @@ func (c *Call) takeName() error {
 	a := c.attempt
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if tries := a.failures.failedTries[c.step]; tries > 0 {
+		c.name = withSuffix(c.step, fmt.Sprintf(" (try %d)", tries+1))
+	}
 	r := a.view.record(c.name)
 	switch {
 	case r.isTaken && c.kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT:
@@ -165,11 +178,10 @@ func (c *Call) takeName() error {
 	case r.entry != nil && r.entry.GetKind() != c.kind:
 		return fmt.Errorf("it is recorded as a %s, so a %s needs another name", kindName(r.entry.GetKind()), kindName(c.kind))
 	}
-	r.isRequested, r.isTaken = true, true
+	r.isRequested, r.isTaken, r.branch = true, true, c.branch
 	c.own, c.needs = r, []*record{r}
 	c.mayCompensate = a.cancel.hasSeenFailure && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN
 	a.begun++
-	c.warnOfCaughtError()
 	return nil
 }
 
@@ -268,7 +280,7 @@ func (c *Call) AwaitChildren(names []string) ([]*carillonv1.JournalEntry, error)
 			a.advance()
 			return nil, err
 		}
-		c.needs = append(c.needs, r)
+		c.needs, r.isAwaited = append(c.needs, r), true
 	}
 	if err := c.takeOwedCancellation(); err != nil {
 		return nil, err
@@ -279,26 +291,38 @@ func (c *Call) AwaitChildren(names []string) ([]*carillonv1.JournalEntry, error)
 	entries := make([]*carillonv1.JournalEntry, len(names))
 	for i, r := range c.needs {
 		entries[i] = r.entry
-		a.cancel.hasSeenFailure = a.cancel.hasSeenFailure || r.hasFailed()
+	}
+	if slices.ContainsFunc(c.needs, (*record).hasFailed) {
+		c.noteFailure()
 	}
 	return entries, nil
 }
 
-// prepare reports whether the call must add its entry. During a cancellation, such a call first waits for the interruption.
+// prepare reports whether the call must add its entry. Such a call first waits for what must follow a failure or a cancellation.
 func (c *Call) prepare() (isNew bool, err error) {
-	c.attempt.mu.Lock()
-	defer c.attempt.mu.Unlock()
+	a := c.attempt
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if err := c.takeOwedCancellation(); err != nil {
 		return false, err
 	}
-	isNew = c.own.entry == nil && !c.isParked()
-	if isNew && c.mustNotBegin() {
+	if c.own.entry != nil || c.isParked() {
+		return false, nil
+	}
+	if slices.ContainsFunc(a.failures.panicked, c.isIn) {
+		a.fail(c.named(errors.New("it was not begun, because the function of an earlier step has panicked")), false)
+		a.advance()
+		return false, a.halt()
+	}
+	c.receivedOrder, c.isDeferred = a.order.received, !c.isWait && slices.ContainsFunc(a.failures.deferring, c.isIn)
+	c.follows = slices.DeleteFunc(slices.Clone(a.failures.unrecorded), func(e *stepError) bool { return !c.isIn(e.audience) })
+	for err == nil && (c.mustNotBegin() || c.isGated()) {
 		c.isWithheld = true
 		err = c.awaitOutcome()
 		c.isWithheld = false
 		err = cmp.Or(err, c.halted()) // an interrupted branch may have won a race against this one
 	}
-	return isNew, err
+	return true, err
 }
 
 func (c *Call) entry() *carillonv1.JournalEntry {
@@ -317,7 +341,7 @@ func (c *Call) write(item *carillonv1.RecordJournalItem) error {
 	a.advance()
 	a.mu.Unlock()
 
-	item.Name = c.own.name
+	item.Name, item.RecordsFailures = c.own.name, true
 	result, isPermanent, err := a.scope.Record(item)
 	if err != nil {
 		return c.lockAndFail(err, isPermanent)
@@ -411,6 +435,9 @@ func (c *Call) order() (order uint32, ok bool) {
 
 // finishOrder is order without regard to a cancellation.
 func (c *Call) finishOrder() (order uint32, ok bool) {
+	if c.unrecorded != nil {
+		return c.unrecorded.order, true
+	}
 	if c.kind == carillonv1.JournalKind_JOURNAL_KIND_CHILD {
 		return c.own.entry.GetPosition(), c.own.entry != nil
 	}
@@ -421,6 +448,18 @@ func (c *Call) finishOrder() (order uint32, ok bool) {
 		order = max(order, r.entry.GetFinishOrder())
 	}
 	return order, true
+}
+
+// tie is 0 unless the call's outcome is the error of a step without a policy, which comes just after its order.
+func (c *Call) tie() uint32 {
+	switch {
+	case c == nil:
+	case c.unrecorded != nil:
+		return c.unrecorded.tie
+	case c.own != nil && c.own.err != nil:
+		return c.own.err.tie
+	}
+	return 0
 }
 
 // isBusy reports whether the call will make progress without waiting for anything durable.

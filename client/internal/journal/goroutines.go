@@ -30,8 +30,6 @@ type goroutine struct {
 	branch *Branch
 	// call is the call whose function it is running, if any.
 	call *Call
-	// failedStep names a step without a policy whose function failed in its latest call.
-	failedStep string
 	// isAbandoned is set if the handler returned while the goroutine was waiting.
 	isAbandoned bool
 }

@@ -12,6 +12,7 @@ package journal
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -74,7 +75,7 @@ type Lease struct {
 type Ending struct {
 	Failure     error
 	IsPermanent bool
-	// IsReplay is set if a test has ended the attempt; see Attempt.ForceReplays.
+	// IsReplay is set if the handler must run again at once, as after Attempt.ForceReplays.
 	IsReplay      bool
 	Awaits        []string
 	AwaitsAll     bool
@@ -97,6 +98,8 @@ type Attempt struct {
 	ending                    Ending
 	order                     orderState
 	cancel                    cancelState
+	failures                  failureState
+	guesses                   guessState
 	waiting                   waitState
 	mistakes                  mistakes
 	// begun counts the calls that have an entry or may add one.
@@ -112,7 +115,8 @@ type Attempt struct {
 
 // NewAttempt returns an attempt that has made no calls.
 func NewAttempt(scope Scope, lease Lease) *Attempt {
-	return &Attempt{scope: scope, lease: lease, view: newView(), goroutines: newGoroutines()}
+	failures := failureState{failedTries: map[string]int{}}
+	return &Attempt{scope: scope, lease: lease, view: newView(), goroutines: newGoroutines(), failures: failures}
 }
 
 // Close refuses further calls.
@@ -125,8 +129,37 @@ func (a *Attempt) Close() {
 // Wait is called when the handler has returned an error or nil. It abandons the pending waits, waits until the running functions have
 // been recorded, and returns how the attempt must end.
 func (a *Attempt) Wait(returned error) Ending {
+	end := a.drain(func() {
+		for _, e := range a.failures.all {
+			e.reveal()
+		}
+		if len(a.guesses.errors) > 0 && a.halt() == nil && a.scope.Interrupted() == nil {
+			a.refuteGuesses()
+		}
+	})
+	if end.Failure != nil || end.IsReplay {
+		return end
+	}
+	isSuspended := len(end.Awaits) > 0
+	if isSuspended {
+		end.Failure = a.overriding(&a.handler, returned)
+	}
+	switch {
+	case end.Failure != nil:
+	case isSuspended, returned == nil:
+		return a.drain(a.recordCaughtErrors)
+	case a.isFinal(returned):
+		end.Failure, end.IsPermanent = returned, true
+	}
+	return end
+}
+
+// drain calls first with the mutex held, and returns the ending when no call or write is in progress.
+func (a *Attempt) drain(first func()) Ending {
 	a.mu.Lock()
+	defer a.mu.Unlock()
 	a.isDraining = true
+	first()
 	a.advance()
 	if idle := a.idle; a.tasks > 0 {
 		a.mu.Unlock()
@@ -137,16 +170,32 @@ func (a *Attempt) Wait(returned error) Ending {
 	end := a.ending
 	end.Awaits, end.AwaitsAll = awaitsOf(a.suspended)
 	end.ReceivedOrder = a.order.received
-	a.mu.Unlock()
-
-	switch {
-	case end.Failure != nil, end.IsReplay:
-	case len(end.Awaits) > 0:
-		end.Failure = a.overriding(&a.handler, returned)
-	case errors.Is(returned, ErrCancelled) && a.functionErrorIn(&a.handler, returned) == nil:
-		end.Failure, end.IsPermanent = returned, true // the cleanup is complete, so another attempt would only repeat it
-	}
 	return end
+}
+
+// isFinal reports whether another attempt could only return the same error: a cancellation after its cleanup, or a recorded error.
+func (a *Attempt) isFinal(returned error) bool {
+	if errors.Is(returned, ErrCancelled) {
+		return a.functionErrorIn(&a.handler, returned) == nil
+	}
+	_, isStepError := errors.AsType[*stepError](returned)
+	a.mu.Lock()
+	isAllRecorded := len(a.failures.unrecorded) == 0
+	a.mu.Unlock()
+	return isStepError && isAllRecorded && isRecorded(returned)
+}
+
+// LostChildren returns the positions of the unfinished children that the handler has begun to wait for, or started in the loser of a race.
+func (a *Attempt) LostChildren() (positions []uint32) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, r := range a.view.records {
+		if r.entry.GetKind() == carillonv1.JournalKind_JOURNAL_KIND_CHILD && !r.isFinished() && (r.isAwaited || r.branch.hasLost()) {
+			positions = append(positions, r.entry.GetPosition())
+		}
+	}
+	slices.Sort(positions)
+	return positions
 }
 
 // HasRecorded reports whether the attempt has added or finished an entry, which gives the execution a fresh set of attempts.

@@ -9,8 +9,6 @@ import (
 )
 
 const (
-	caughtErrorWarning = "the handler went on after a step without a policy failed, so a replay calls that step again and may take " +
-		"another branch: use durable.RunWith, which records the failure"
 	lateGoroutineWarning = "a goroutine could not begin a durable call, because another one was suspended: " +
 		"use durable.Parallel or durable.Race for branches that wait"
 	lateBranchWarning = "a branch went on after another was suspended: if they share a lock or a semaphore, the suspension has " +
@@ -68,19 +66,3 @@ func (c *Call) checkDeadline() error {
 
 // Warn logs a likely mistake in the use of the call.
 func (c *Call) Warn(message string) { c.attempt.scope.Warn(message, c.name) }
-
-func (c *Call) noteUnrecordedFailure() {
-	if c.ctx.Err() != nil {
-		return
-	}
-	c.attempt.mu.Lock()
-	defer c.attempt.mu.Unlock()
-	c.goroutine.failedStep, c.attempt.cancel.hasSeenFailure = c.name, true
-}
-
-func (c *Call) warnOfCaughtError() {
-	if failed := c.goroutine.failedStep; failed != "" && failed != c.name {
-		c.attempt.scope.Warn(caughtErrorWarning, failed)
-	}
-	c.goroutine.failedStep = ""
-}

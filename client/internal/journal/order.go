@@ -91,16 +91,20 @@ func (a *Attempt) flush() {
 // false if there is no such outcome.
 func (a *Attempt) releaseNext() bool {
 	next, order, ok := a.earliest()
+	before := order + min(next.tie(), 1)
+	isRecorded := next == nil || next.unrecorded == nil
 	switch {
 	case !ok:
 		return false
 	case !a.lease.IsOrdered:
 		a.scope.EndReplay()
 		a.decide(next, nil)
-	case next != nil && next.phase == writing, !a.knowsAllBefore(order), a.expectsRequestBefore(order):
+	case next != nil && next.phase == writing, !a.knowsAllBefore(before), isRecorded && a.expectsRequestBefore(before):
 	case len(a.suspended) > 0 && (next == nil || slices.Contains(a.suspended, next)):
 		a.suspend() // a branch that has been suspended must receive this outcome first, in the next attempt
-	case a.mustReplay != nil && order > a.view.loadedOrder && a.mustReplay():
+	case isRecorded && a.view.mustSuspend && a.failures.writing == 0 && !slices.ContainsFunc(a.blocked, (*Call).isBusy):
+		a.suspend()
+	case isRecorded && a.mustReplay != nil && order > a.view.loadedOrder && a.mustReplay():
 		a.ending.IsReplay = true
 	default:
 		a.release(next, order)
@@ -118,7 +122,7 @@ func (a *Attempt) earliest() (first *Call, lowest uint32, found bool) {
 	for _, calls := range [][]*Call{a.suspended, a.blocked} {
 		for _, c := range calls {
 			order, ok := c.order()
-			if ok && (!found || order < lowest) && !c.isParked() {
+			if ok && (!found || order < lowest || order == lowest && c.tie() < first.tie()) && !c.isParked() {
 				first, lowest, found = c, order, true
 			}
 		}
@@ -189,6 +193,12 @@ func (a *Attempt) release(c *Call, order uint32) {
 	if c == nil {
 		a.releaseInterruption()
 		return
+	}
+	for _, r := range c.needs {
+		r.wasReleased = true
+	}
+	if slices.Contains(a.guesses.suspects, c.own) {
+		a.confirmGuesses()
 	}
 	a.decide(c, nil)
 }

@@ -11,12 +11,13 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/client/internal/errcopy"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Step is the function of a durable step.
 type Step struct {
-	// Policy returns nil for a step without one. It is called only if the function must be.
+	// Policy returns nil for a step without one. Its error counts only if the function must be called.
 	Policy func() (*carillonv1.StepPolicy, error)
 	Call   func(context.Context) error
 	// Encode returns the result of a call that has succeeded.
@@ -38,7 +39,12 @@ func isRecorded(err error) bool {
 
 // Run returns the finished entry of a step, and calls its function as often as that takes.
 func (c *Call) Run(step Step) (*carillonv1.JournalEntry, error) {
+	policy, err := step.Policy()
+	c.lacksPolicy = policy == nil && err == nil
 	mustCall, err := c.prepare()
+	if err == errMustGuess {
+		return nil, c.failWith(newGuess())
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +56,7 @@ func (c *Call) Run(step Step) (*carillonv1.JournalEntry, error) {
 		}
 		entry, err := c.outcome()
 		if entry.GetState() == carillonv1.JournalState_JOURNAL_STATE_FAILED {
-			c.noteFailure()
+			return entry, c.receiveFailure()
 		}
 		if !isPending(entry) {
 			return entry, err
@@ -71,7 +77,7 @@ func (c *Call) callOnce(step Step) error {
 	if policy != nil && !isOrdered {
 		return c.Fail(fmt.Errorf("to give a step a policy, %w", ErrOldServer))
 	}
-	if c.ctx.Err() != nil {
+	if c.isStopped(policy) {
 		return c.contextError(policy)
 	}
 	if err := c.reserveRoom(); err != nil {
@@ -93,21 +99,30 @@ func (c *Call) callOnce(step Step) error {
 			return c.FailPermanently(err)
 		}
 		item.Entry = &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: result, Policy: policy, RunTime: runTime}}
-	case policy == nil:
+	case policy == nil && (c.isStopped(nil) || !isOrdered || wraps(err, ErrSuspended)):
 		c.NoteError(err)
-		c.noteUnrecordedFailure()
 		return err
-	case c.ctx.Err() != nil:
+	case c.isStopped(policy):
 		return c.contextError(policy)
 	default:
 		failure := c.attempt.scope.FailureOf(err)
 		if failure == nil {
 			return c.Fail(err) // the handler must not compensate for a snooze
 		}
-		failure.Attempt, failure.Policy, failure.RunTime, failure.TimedOut = previous.GetFailures()+1, policy, runTime, timedOut
+		failure.RunTime = runTime
+		if policy == nil {
+			return c.failWith(&stepError{failure: failure, description: errcopy.Describe(err), original: err})
+		}
+		failure.Attempt, failure.Policy, failure.TimedOut = previous.GetFailures()+1, policy, timedOut
 		item.Entry = &carillonv1.RecordJournalItem_Failure{Failure: failure}
 	}
 	return c.write(item)
+}
+
+// isStopped reports whether the call's context has ended. For a step without a policy, a deadline that the handler has set is a failure.
+func (c *Call) isStopped(policy *carillonv1.StepPolicy) bool {
+	err := c.ctx.Err()
+	return err != nil && (policy != nil || errors.Is(err, context.Canceled) || c.attempt.scope.Interrupted() != nil)
 }
 
 // contextError returns the error of a call whose context has ended. That is not a failure of the step, so the handler may act on it
@@ -130,6 +145,7 @@ func (c *Call) reserveRoom() error {
 			return err
 		}
 		adding := 0
+		free := a.view.freeEntries - len(a.failures.unrecorded)
 		for _, other := range a.blocked {
 			if other.isBusy() && other.own.entry == nil {
 				adding++
@@ -139,7 +155,7 @@ func (c *Call) reserveRoom() error {
 		switch {
 		case a.view.freeBytes <= 0:
 			err = fmt.Errorf("it was not run, because the journal has reached its limit of %d bytes", maxBytes)
-		case c.own.entry != nil || a.view.freeEntries > adding:
+		case c.own.entry != nil || free > adding:
 			c.enter(running)
 			a.scope.EndReplay()
 			a.advance()
@@ -167,7 +183,7 @@ func (c *Call) invoke(invocation *Invocation, step Step, policy *carillonv1.Step
 	c.goroutine.call = c
 	defer func() { c.goroutine.call = outer }()
 	if policy == nil {
-		return false, step.Call(ctx)
+		return false, c.invokePlain(ctx, step)
 	}
 	if policy.Timeout != nil {
 		var cancel context.CancelFunc
@@ -184,12 +200,38 @@ func (c *Call) invoke(invocation *Invocation, step Step, policy *carillonv1.Step
 	return policy.Timeout != nil && !time.Now().Before(deadline), err
 }
 
-// noteFailure remembers when the handler received the recorded failure of its step.
-func (c *Call) noteFailure() {
-	a := c.attempt
+// invokePlain calls a function without a policy, whose panic goes on to the handler.
+func (c *Call) invokePlain(ctx context.Context, step Step) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	a, hasReturned := c.attempt, false
+	defer func() {
+		if !hasReturned {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.failures.panicked = append(a.failures.panicked, c.audience())
+		}
+	}()
+	err := step.Call(ctx)
+	hasReturned = true
+	return err
+}
+
+// receiveFailure notes that the handler receives the recorded failure of its step. It returns the error if the step has no policy.
+func (c *Call) receiveFailure() error {
+	a, e := c.attempt, c.own.err
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c.own.failedAfter, a.cancel.hasSeenFailure = a.begun, true
+	c.noteFailure()
+	if e == nil {
+		return nil
+	}
+	a.failures.failedTries[c.step]++
+	if !c.lacksPolicy || e.description == nil {
+		return nil
+	}
+	return e
 }
 
 // FailedStep returns the step whose recorded failure is the cause of err, if a requeue may call its function again. It may not if the
@@ -215,6 +257,6 @@ func (a *Attempt) FailedStep(err error) string {
 
 // Key returns the idempotency key of the call's function. Users store it and all SDKs derive it alike, so it must not change.
 func (c *Call) Key() string {
-	sum := sha256.Sum256([]byte(c.attempt.lease.KeyScope + "\x00" + c.name))
+	sum := sha256.Sum256([]byte(c.attempt.lease.KeyScope + "\x00" + c.step))
 	return fmt.Sprintf("step:%x", sum[:16])
 }

@@ -27,6 +27,12 @@ type record struct {
 	isRequested, isTaken bool
 	// failedAfter is the value of Attempt.begun when the handler received the failure of the step.
 	failedAfter int
+	// err is the recorded error of a step without a policy.
+	err *stepError
+	// branch is that of the call that has the name.
+	branch *Branch
+	// wasReleased is set once the handler has received its own outcome, and isAwaited once it has asked for the result of the child.
+	wasReleased, isAwaited bool
 	// poll is the latest poll that named the entry.
 	poll *poll
 }
@@ -36,6 +42,11 @@ func (r *record) isFinished() bool { return r.entry != nil && !isPending(r.entry
 func (r *record) hasFailed() bool {
 	state := r.entry.GetState()
 	return state == carillonv1.JournalState_JOURNAL_STATE_FAILED || state == carillonv1.JournalState_JOURNAL_STATE_CANCELLED
+}
+
+func (r *record) isEffect() bool {
+	kind := r.entry.GetKind()
+	return kind == carillonv1.JournalKind_JOURNAL_KIND_RUN || kind == carillonv1.JournalKind_JOURNAL_KIND_CHILD
 }
 
 func isPending(entry *carillonv1.JournalEntry) bool {
@@ -53,8 +64,12 @@ type view struct {
 	// lastOrder is the highest that the server has reported, and loadedOrder is the one that it reported with the loaded entries.
 	lastOrder, loadedOrder uint32
 	// unrequested has the loaded outcomes that the handler is still expected to request, earliest first.
-	unrequested            []*record
+	unrequested []*record
+	// failed has the loaded failures, and old the loaded entries that an SDK up to 0.5.0 has added.
+	failed, old            []*record
 	freeEntries, freeBytes int
+	// mustSuspend is set if a failed child has been requeued, so that only a replay can receive its outcome.
+	mustSuspend bool
 	// serverTime is the server's clock at readAt.
 	serverTime, readAt time.Time
 	// hasChanged is set once the attempt has added or finished an entry.
@@ -86,6 +101,12 @@ func (v *view) load(entries []*carillonv1.JournalEntry, status *carillonv1.Journ
 		r.pendingAt = v.loadedOrder
 		isWait := kind == carillonv1.JournalKind_JOURNAL_KIND_SLEEP || kind == carillonv1.JournalKind_JOURNAL_KIND_WAIT
 		r.isOverdue = isWait && isPending(entry)
+		if r.hasFailed() {
+			v.failed = append(v.failed, r)
+		}
+		if !entry.GetRecordsFailures() {
+			v.old = append(v.old, r)
+		}
 		if firstOrder(entry) > 0 {
 			v.unrequested = append(v.unrequested, r)
 		}
@@ -109,10 +130,14 @@ func (v *view) add(entry *carillonv1.JournalEntry) *record {
 		v.freeEntries--
 		v.freeBytes -= len(entry.GetName()) + len(entry.GetResult())
 	}
-	if !r.isFinished() {
-		r.entry = entry
-	}
 	v.seen[entry.GetPosition()], v.seen[entry.GetFinishOrder()] = true, true
+	if r.isFinished() {
+		return r
+	}
+	r.entry, r.err = entry, recordedError(entry)
+	if r.err != nil { // the handler received it before it was recorded
+		entry.FinishOrder = r.err.order
+	}
 	return r
 }
 
@@ -133,7 +158,7 @@ func (v *view) update(status *carillonv1.JournalStatus) {
 		v.addCancellation(c)
 	}
 	if status.GetLastOrder() >= v.lastOrder {
-		v.lastOrder = status.GetLastOrder()
+		v.lastOrder, v.mustSuspend = status.GetLastOrder(), status.GetMustSuspend()
 		v.freeEntries, v.freeBytes = int(status.GetFreeEntries()), int(status.GetFreeBytes())
 		v.serverTime, v.readAt = status.GetTime().AsTime(), time.Now()
 	}

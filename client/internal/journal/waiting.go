@@ -41,6 +41,9 @@ type poll struct {
 
 // wait decides what an idle attempt does when no outcome is known: retry a function, poll, interrupt its calls, or suspend.
 func (a *Attempt) wait() {
+	if a.openGates() {
+		return
+	}
 	var waits, held []*Call
 	isBusy := slices.ContainsFunc(a.blocked, (*Call).isBusy)
 	for _, c := range a.blocked {
@@ -51,7 +54,7 @@ func (a *Attempt) wait() {
 		case c.phase != awaitingOutcome, c.isParked():
 		case c.isHeld():
 			held = append(held, c)
-		default:
+		case !c.isWithheld:
 			waits = append(waits, c)
 		}
 	}
@@ -77,7 +80,7 @@ func (a *Attempt) wait() {
 	case isBusy || a.hasRacingGoroutine():
 		a.stopLingering()
 		a.poll(longWait)
-	case a.lingers(waits):
+	case !a.view.mustSuspend && a.lingers(waits):
 		a.poll(longWait)
 	case slices.ContainsFunc(waits, func(c *Call) bool { return c.own != nil && c.own.isOverdue }):
 		a.poll(0)
@@ -145,8 +148,8 @@ func (a *Attempt) suspend() {
 		if c.phase != awaitingOutcome {
 			continue
 		}
-		isAwaited := !c.isHeld() && !c.isParked()
-		if err := c.checkDeadline(); err != nil && !c.isHeld() {
+		isAwaited := !c.isHeld() && !c.isParked() && !c.isWithheld && c.unrecorded == nil
+		if err := c.checkDeadline(); err != nil && !c.isHeld() && !c.isWithheld {
 			a.fail(c.named(err), true)
 			return
 		}
@@ -198,7 +201,7 @@ func (a *Attempt) poll(wait time.Duration) {
 	isEnough := current != nil && (wait > 0 || !current.isLong)
 	var pending []*record
 	for _, c := range slices.Concat(a.suspended, a.blocked) {
-		if c.isBusy() || c.phase == running || c.phase == awaitingRoom || c.isWithheld || c.isParked() {
+		if c.isBusy() || c.phase == running || c.phase == awaitingRoom || c.isWithheld || c.isParked() || c.unrecorded != nil {
 			continue
 		}
 		for _, r := range c.needs {
@@ -214,6 +217,7 @@ func (a *Attempt) poll(wait time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &poll{isLong: wait > 0, cancel: cancel}
 	req := &carillonv1.AwaitJournalRequest{Wait: durationpb.New(wait), KnowsCancellation: a.view.cancellation != nil}
+	req.WatchesMustSuspend = !a.view.mustSuspend
 	for _, r := range pending {
 		if r.poll != p {
 			r.poll, req.Names = p, append(req.Names, r.name)

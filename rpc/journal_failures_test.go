@@ -53,7 +53,7 @@ func TestAFailedFunctionIsRetriedUnderItsPolicy(t *testing.T) {
 			t.Fatalf("the deadline has finished the entry: %v", res)
 		}
 	}
-	if lease.Level != 5 || lease.Attempt != 5 || lease.UncountedAttempts != 4 || lease.ReceivedOrder == nil {
+	if lease.Level != fsm.SafeDefaultsLevel || lease.Attempt != 5 || lease.UncountedAttempts != 4 || lease.ReceivedOrder == nil {
 		t.Errorf("the lease is %v", lease)
 	}
 	res := must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"ship"}}))

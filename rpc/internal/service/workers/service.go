@@ -108,7 +108,11 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		granted = granted[:fit]
 	}
 	var level uint32
-	if len(granted) > 0 && s.Level.KnownToHave(ctx, fsm.StepOutcomeLevel) {
+	switch {
+	case len(granted) == 0:
+	case s.Level.KnownToHave(ctx, fsm.SafeDefaultsLevel):
+		level = fsm.SafeDefaultsLevel
+	case s.Level.KnownToHave(ctx, fsm.StepOutcomeLevel):
 		level = fsm.StepOutcomeLevel
 	}
 	payloads, err := query.Payloads(ctx, s.Shards, granted)

@@ -108,12 +108,11 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		granted = granted[:fit]
 	}
 	var level uint32
-	switch {
-	case len(granted) == 0:
-	case s.Level.KnownToHave(ctx, fsm.SafeDefaultsLevel):
-		level = fsm.SafeDefaultsLevel
-	case s.Level.KnownToHave(ctx, fsm.StepOutcomeLevel):
-		level = fsm.StepOutcomeLevel
+	for _, next := range [...]uint32{fsm.StepOutcomeLevel, fsm.SafeDefaultsLevel} { // ascending, because a miss is remembered for all levels
+		if len(granted) == 0 || !s.Level.KnownToHave(ctx, next) {
+			break
+		}
+		level = next
 	}
 	payloads, err := query.Payloads(ctx, s.Shards, granted)
 	if err == nil {

@@ -162,7 +162,7 @@ if __name__ == "__main__":
     getattr(logging, "ignore_logger_for_events", logging.ignore_logger)("ignored")
     sentry_sdk.init(
         "http://key@{address}/1", release="v1", auto_enabling_integrations=False, _experiments={{"transport_compression_algo": "gzip"}},
-        before_breadcrumb=before_breadcrumb, ignore_errors=[LookupError], **{options},
+        before_breadcrumb=before_breadcrumb, ignore_errors=[LookupError], integrations=[logging.LoggingIntegration()], **{options},
     )
     carillon.Worker(app, {mode}).run()
 """

@@ -103,7 +103,7 @@ def test_the_outbox_keeps_the_order(app, server, work, tmp_path, cleanup):
     database.executescript(run(binary(), "outbox", "schema", "--database", "sqlite"))
     with pytest.raises(ValueError, match="differs from the job's own"):
         carillon.outbox.enqueue(database, record.job(0), sequence_key="b")
-    with pytest.raises(ValueError, match="128 bytes"):
+    with pytest.raises(ValueError, match="the limit is 128"):
         carillon.outbox.enqueue(database, record.options(sequence_key="a" * 129).job(0))
     with database:
         carillon.outbox.enqueue(database, record.job(1))

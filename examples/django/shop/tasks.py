@@ -7,7 +7,7 @@ from .models import Invoice
 
 
 @task
-@carillon.django.options(retry=carillon.Retry(max_attempts=40, max_delay=10), attempt_timeout=60)
+@carillon.django.options(attempt_timeout=60)
 def create_invoice(order_id: str, cents: int) -> None:
     def insert(cursor: object) -> None:
         Invoice.objects.create(order_id=order_id, cents=cents)

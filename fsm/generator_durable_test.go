@@ -42,6 +42,12 @@ func (r *recorder) deleteAndExpireAll() {
 	}
 	r.entry(deletes...)
 	for range 30 {
+		dead, _ := rows.Page(r.s, []byte{KindDead}, []byte{KindDead + 1}, 100)
+		purge := &storagev1.PurgeDead{}
+		for _, row := range dead {
+			purge.ExecutionIds = append(purge.ExecutionIds, ExecutionID(rows.ExecutionAt(r.s, row.Key)))
+		}
+		r.entry(&storagev1.Command{PurgeDead: purge})
 		r.now += 2 * bound.DefaultDeadRetentionMS
 		r.entry(&storagev1.Command{Advance: &storagev1.Advance{}}, &storagev1.Command{Housekeep: &storagev1.Housekeep{}})
 	}

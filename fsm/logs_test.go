@@ -195,9 +195,8 @@ func TestLogsAreRemovedWithTheirExecution(t *testing.T) {
 		keptMS int64
 		remove func(restoredShard, *storagev1.Execution)
 	}{
-		"history":     {"succeeded", bound.DefaultRetentionMS - 1, func(r restoredShard, _ *storagev1.Execution) { r.housekeepAfter(bound.DayMS + 1) }},
-		"dead letter": {"final", bound.DefaultDeadRetentionMS - 1, func(r restoredShard, _ *storagev1.Execution) { r.housekeepAfter(1) }},
-		"purge": {"final", bound.DayMS, func(r restoredShard, e *storagev1.Execution) {
+		"history": {"succeeded", bound.DefaultRetentionMS - 1, func(r restoredShard, _ *storagev1.Execution) { r.housekeepAfter(bound.DayMS + 1) }},
+		"purge": {"final", 1000 * bound.DayMS, func(r restoredShard, e *storagev1.Execution) {
 			r.must(&storagev1.Command{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{ExecutionID(e)}}})
 		}},
 		"tenant": {"succeeded", bound.DayMS, func(r restoredShard, _ *storagev1.Execution) {

@@ -142,7 +142,13 @@ func (m *modelTest) finish() {
 }
 
 // passRetention removes the executions that have ended, except dead letters with a position and the steps of the runs that remain.
+// From SafeDefaultsLevel, dead letters do not expire, so it purges them.
 func (m *modelTest) passRetention() {
+	for _, e := range m.executionsIn("dead") {
+		if m.level >= SafeDefaultsLevel && e.state == "dead" && !e.holdsPosition() {
+			m.purge(e)
+		}
+	}
 	for range 3 { // executions, their jobs, and tombstones
 		m.now += 2 * bound.DefaultDeadRetentionMS
 		for limit := uint32(1); HousekeepDue(m.s, m.now, 0); limit++ {

@@ -78,7 +78,8 @@ func TestPurgingOrDeletingADeadHeadAdvancesItsSequence(t *testing.T) {
 	r.report(r.expectLeases("{s}b")[0], "final", 0)
 	r.deleteByID("{s}b")
 	r.runInOrder("{s}c")
-	r.expectNoRowsAfter(31*bound.DayMS, KindDead, KindSequence)
+	r.expectNoRowsAfter(31*bound.DayMS, KindSequence)
+	r.expectRows(KindDead, 1)
 }
 
 func TestRestoredDeadLettersKeepTheirOrderHoweverTheyAreRequeued(t *testing.T) {

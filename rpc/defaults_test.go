@@ -246,3 +246,28 @@ func TestAStepKeepsTheRetrySettingsThatItDoesNotName(t *testing.T) {
 		}
 	}
 }
+
+func TestADeadLetterStaysUntilItIsPurgedUnlessItsQueueHasARetention(t *testing.T) {
+	s := sceneBeforeUpgrade(t)
+	const day = 24 * time.Hour
+	die := func() *carillonv1.Lease {
+		lease := s.claimOne(&carillonv1.JobSpec{Payload: make([]byte, 5000)})
+		must(s.finish(lease, &carillonv1.Failed{NonRetryable: true}))
+		return lease
+	}
+	older := die()
+	s.upgrade()
+	kept := []*carillonv1.Lease{older, die()}
+	s.passAndSweep(31 * day)
+	queue := &carillonv1.Queue{Name: "default", DeadRetention: durationpb.New(30 * day)}
+	must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: queue}))
+	expired := die()
+	s.passAndSweep(1000 * day)
+	_, err := s.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: expired.ExecutionId})
+	wantCode(t, err, connect.CodeNotFound)
+	for _, lease := range kept {
+		if got := s.requeueAndClaim(lease); len(got.Payload) != 5000 {
+			t.Errorf("the requeued dead letter has a payload of %d bytes", len(got.Payload))
+		}
+	}
+}

@@ -176,6 +176,9 @@ func (s *server) operate(c *client.Client, tenant, name string) {
 	}))
 	s.must(c.RequeueDeadLetters(ctx, &v1.RequeueDeadLettersRequest{Filter: &v1.DeadLetterFilter{Tenant: tenant, JobId: name + "requeued"}}))
 	s.must(c.PurgeDeadLetters(ctx, &v1.PurgeDeadLettersRequest{Filter: &v1.DeadLetterFilter{Tenant: tenant, JobId: name + "purged"}}))
+	// Dead letters stay until they are purged.
+	monthAgo := timestamppb.New(s.now.Add(-4 * week))
+	s.must(c.PurgeDeadLetters(ctx, &v1.PurgeDeadLettersRequest{Filter: &v1.DeadLetterFilter{Tenant: tenant, DeadBefore: monthAgo}}))
 	s.must(c.CancelExecutions(ctx, &v1.CancelExecutionsRequest{Filter: &v1.JobFilter{Tenant: tenant, IdPrefix: name + "cancelled"}}))
 	s.must(c.ExplainJob(ctx, &v1.ExplainJobRequest{Tenant: tenant, Id: name + "dead"}))
 }

@@ -104,7 +104,7 @@ func (sw *Sweeper) expire(key []byte) {
 			panic(keys.Corrupt(key))
 		}
 		if value, ok := sw.Tx.Get(row); ok {
-			if e := rows.DecodeNamed(row, value, &id); e.ExpiresMs <= at {
+			if e := rows.DecodeNamed(row, value, &id); e.ExpiresMs <= at && !sw.Executions.KeepDead(row, e) {
 				sw.DeadLetters.Remove(row, e, nil)
 			}
 		}

@@ -74,9 +74,10 @@ const (
 	// for leases that are still valid.
 	LeaseEndGrainMS = 50
 
-	DefaultLeaseMS         = 30_000
-	MaxLeaseMS             = DayMS
-	DefaultRetentionMS     = 3 * DayMS
+	DefaultLeaseMS     = 30_000
+	MaxLeaseMS         = DayMS
+	DefaultRetentionMS = 3 * DayMS
+	// DefaultDeadRetentionMS applies to dead letters only below SafeDefaultsLevel.
 	DefaultDeadRetentionMS = 30 * DayMS
 	// MaxRetentionMS keeps the live hour buckets of history at 64 or fewer.
 	MaxRetentionMS = 400 * DayMS

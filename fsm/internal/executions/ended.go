@@ -1,6 +1,7 @@
 package executions
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
@@ -16,7 +17,7 @@ func (s *Store) PutDead(e *storagev1.Execution) {
 	}
 	e.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	e.FinishedMs = s.Tx.Meta.ClockMs
-	e.ExpiresMs = e.FinishedMs + s.Settings.DeadRetention(e)
+	e.ExpiresMs = s.deadExpiry(e)
 	s.Sequences.Fail(e)
 	s.releaseSuccessor(e)
 	s.Runs.Stop(e)
@@ -35,6 +36,30 @@ func (s *Store) PutDead(e *storagev1.Execution) {
 	if e.Tracked {
 		s.OnEnded(e)
 	}
+}
+
+// deadExpiry returns when e is removed if its time as a dead letter begins now.
+func (s *Store) deadExpiry(e *storagev1.Execution) int64 {
+	if s.keepsUntilPurged(e) {
+		return rows.KeptUntilPurged
+	}
+	return s.Tx.Meta.ClockMs + s.Settings.DeadRetention(e)
+}
+
+func (s *Store) keepsUntilPurged(e *storagev1.Execution) bool {
+	return s.Tx.Meta.Level >= bound.SafeDefaultsLevel && s.Settings.Queues[e.Template.GetQueue()].GetDeadRetentionMs() <= 0
+}
+
+// KeepDead reports whether the dead letter at key stays although its time has come, and stores it so. That is the case if it only has the
+// default retention of earlier levels.
+func (s *Store) KeepDead(key []byte, e *storagev1.Execution) bool {
+	if !s.keepsUntilPurged(e) || e.ExpiresMs-e.FinishedMs < bound.DefaultDeadRetentionMS {
+		return false
+	}
+	s.DropDead(key, e)
+	e.ExpiresMs = rows.KeptUntilPurged
+	s.WriteDead(e)
+	return true
 }
 
 // WriteDead stores a dead letter as it is, without an event.
@@ -70,7 +95,7 @@ func (s *Store) ReleasePosition(id keys.Identity) {
 	if e := rows.ExecutionAt(s.Tx, key); rows.HoldsPosition(e) {
 		s.Sequences.Leave(e)
 		s.DropDead(key, e)
-		e.ExpiresMs = s.Tx.Meta.ClockMs + s.Settings.DeadRetention(e)
+		e.ExpiresMs = s.deadExpiry(e)
 		s.WriteDead(e)
 	}
 }

@@ -143,6 +143,9 @@ func (r *recorder) command() *storagev1.Command {
 	if r.m.Meta().Level >= SelectionLevel {
 		r.addSelections(cmd)
 	}
+	if r.m.Meta().Level >= SafeDefaultsLevel && !r.oneIn(4) {
+		addSafeDefaults(cmd)
+	}
 	r.addLogs(cmd)
 	return cmd
 }

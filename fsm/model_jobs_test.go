@@ -21,6 +21,21 @@ type modelSettings struct {
 	runTimeout, cleanupTimeout int64
 	steps                      []*storagev1.Step
 	atMostOnce                 bool
+	hasSafeDefaults            bool
+}
+
+// withSafeDefaults returns the settings of a job with safe defaults. The model knows those only for plain jobs without a time limit.
+func (s modelSettings) withSafeDefaults() modelSettings {
+	s.hasSafeDefaults, s.maxElapsed, s.steps = true, 0, nil
+	return s
+}
+
+// ownAttempts returns the limit of attempts while the queue has no retry policy.
+func (s modelSettings) ownAttempts() uint32 {
+	if s.hasSafeDefaults && s.followsQueue {
+		return 20
+	}
+	return s.maxAttempts
 }
 
 func (s modelSettings) usesAtMostOnce() bool {
@@ -52,7 +67,7 @@ func (s modelSettings) template() *storagev1.Template {
 	}
 	return &storagev1.Template{
 		Queue: "q", Payload: []byte(s.payload), LeaseMs: modelLeaseMS, AttemptTimeoutMs: s.timeout, StartDeadlineMs: s.startDeadline, Steps: s.steps,
-		RunTimeoutMs: s.runTimeout, CleanupTimeoutMs: s.cleanupTimeout, AtMostOnce: s.atMostOnce,
+		RunTimeoutMs: s.runTimeout, CleanupTimeoutMs: s.cleanupTimeout, AtMostOnce: s.atMostOnce, SafeDefaults: s.hasSafeDefaults,
 		Retry: &storagev1.RetryPolicy{
 			MaxAttempts: s.maxAttempts, MaxLost: s.maxLost, MaxElapsedMs: s.maxElapsed, FirstDelayMs: modelBackoffMS, FactorThousandths: 2000,
 			Pinned: pinned,
@@ -145,7 +160,13 @@ func createCommand(c *storagev1.CreateJob) *storagev1.Command {
 	return &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{c}}}
 }
 
-func (m *modelTest) create() { m.createJob(m.drawJob(choose(m, "a1", "a2", "b1", "b2"), m.oneIn(2))) }
+func (m *modelTest) create() {
+	j := m.drawJob(choose(m, "a1", "a2", "b1", "b2"), m.oneIn(2))
+	if m.level >= SafeDefaultsLevel && m.oneIn(2) {
+		j.modelSettings = j.withSafeDefaults()
+	}
+	m.createJob(j)
+}
 
 func (m *modelTest) createJob(j *modelJob) {
 	cmd := createCommand(j.definition())
@@ -231,7 +252,7 @@ func (m *modelTest) createKeyed() {
 		m.passOnSignals(replaced, j)
 	}
 	expectEqual(m, "receipt", fmt.Sprint(item.JobID, item.Incarnation, item.FirstMS), fmt.Sprint(j.id, j.inc, j.at))
-	item.Duplicate, item.RetryingJobID = true, ""
+	item.Duplicate = true
 	m.repeats = append(m.repeats, func() { expectEqual(m, "repeated receipt", m.must(createCommand(c)).Items[0], item) })
 }
 
@@ -252,8 +273,11 @@ func (m *modelTest) redefine(j *modelJob) {
 	}
 	changed := *j
 	changed.modelSettings = m.drawSettings()
+	if j.hasSafeDefaults {
+		changed.modelSettings = changed.withSafeDefaults()
+	}
 	cmd := &storagev1.Command{PutJob: &storagev1.PutJob{Job: changed.definition()}}
-	if m.queueAttempts == 0 && changed.maxAttempts == j.maxAttempts && changed.maxLost == j.maxLost && changed.maxElapsed == j.maxElapsed {
+	if m.queueAttempts == 0 && changed.ownAttempts() == j.ownAttempts() && changed.maxLost == j.maxLost && changed.maxElapsed == j.maxElapsed {
 		changed.followsQueue = j.followsQueue // while the queue has no policy, a pin alone is no change
 	}
 	if dead := m.updatableDeadLetter(j); dead != nil && (len(dead.steps) > 0) == (len(changed.steps) > 0) {

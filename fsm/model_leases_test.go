@@ -108,7 +108,7 @@ func (m *modelTest) granted(leases []*storagev1.Execution, candidates []*modelEx
 		e.attempt, e.awaited = e.attempt+1, nil
 		l.attempt, l.maxAttempts = e.attempt, e.maxAttempts
 		if e.followsQueue {
-			l.maxAttempts = max(cmp.Or(m.queueAttempts, e.maxAttempts), e.attempt-e.base)
+			l.maxAttempts = max(cmp.Or(m.queueAttempts, e.ownAttempts()), e.attempt-e.base)
 		}
 		if e.atMostOnce {
 			l.maxAttempts = 1
@@ -264,6 +264,8 @@ func (m *modelTest) report(e *modelExecution, c *storagev1.Completion) {
 	case c.Outcome == storagev1.Outcome_OUTCOME_SUCCEEDED:
 		e.state, e.result = "succeeded", string(c.Result)
 	case e.atMostOnce && (c.Outcome == storagev1.Outcome_OUTCOME_SNOOZED || c.Outcome == storagev1.Outcome_OUTCOME_RELEASED && !c.Unstarted):
+		m.retry(e, 0)
+	case e.hasSafeDefaults && e.cleanup == nil && l.maxAttempts == 1 && c.Outcome == storagev1.Outcome_OUTCOME_RELEASED && !c.Unstarted:
 		m.retry(e, 0)
 	case c.Outcome == storagev1.Outcome_OUTCOME_FAILED_FINAL:
 		e.die(storagev1.DeadReason_DEAD_REASON_FAILED)

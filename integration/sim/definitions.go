@@ -37,14 +37,16 @@ func (w *crew) template() *storagev1.Template {
 		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0 && c.atLevel(fsm.StrictElapsedLevel)
 	}
 	t.AtMostOnce = t.Priority == 4 && c.atLevel(fsm.AtMostOnceLevel)
+	t.SafeDefaults = t.Priority != 6 && c.atLevel(fsm.SafeDefaultsLevel)
 	if t.Priority%3 == 0 {
 		t.Retry.MaxAttempts = defaultAttempts
 	}
 	return t
 }
 
-// defaultAttempts is the built-in default, with which a job follows its queue's retry policy.
-const defaultAttempts = 5
+// defaultAttempts stands for an omitted limit, with which a job follows its queue's retry policy. If there is none, a job with safe
+// defaults has safeAttempts.
+const defaultAttempts, safeAttempts = 5, 20
 
 // queueRetry returns a retry policy for a queue, or nil.
 func (w *crew) queueRetry() *storagev1.RetryPolicy {
@@ -59,6 +61,8 @@ func (in *entry) checkMaxAttempts(e *storagev1.Execution) {
 	want := e.Template.Retry.GetMaxAttempts()
 	if queue := in.s.queues[e.Template.Queue].GetRetry(); queue != nil && want == defaultAttempts {
 		want = max(queue.MaxAttempts, e.Attempt-e.BudgetBase)
+	} else if want == defaultAttempts && e.Template.SafeDefaults {
+		want = safeAttempts
 	}
 	if e.Template.AtMostOnce {
 		want = 1

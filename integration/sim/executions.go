@@ -137,6 +137,7 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 		in.due(id, x)
 	case storagev1.EventType_EVENT_TYPE_LEASED:
 		in.due(id, x)
+		in.followsPredecessor(in.s.jobs[ev.JobId])
 		if x.token != 0 {
 			in.c.fail("S2: shard %d: %s is leased under %d while %d is live", in.shard, id, ev.Fencing, x.token)
 		}

@@ -17,6 +17,9 @@ type jobModel struct {
 	uniqueKey string
 	// keyQueue is the queue in which it last took that key. An update that changes the job's queue does not take the key there.
 	keyQueue string
+	// predecessor is the last job of its debounce key that had started when it was created.
+	predecessor *jobModel
+	wasRequeued bool
 	// created and changed are the numbers of the entries that created the job and that last updated or deleted it.
 	created, changed int
 	// run is the latest scheduled execution, which for a one-shot job is the only one. It is nil until the job has fired.

@@ -20,7 +20,7 @@ func (w *crew) createKeyed() {
 	if item.Template.Queue = "q1"; key == "unique" {
 		item.UniqueKey = key
 	} else {
-		item.DebounceKey = key
+		item.DebounceKey, item.Template.Debounced = key, item.Template.SafeDefaults
 		if c.atLevel(fsm.KeyOptionsLevel) {
 			item.SupersedeRetries, item.DebounceMaxWaitMs = oneOf(c, false, true), oneOf[int64](c, 0, 1000)
 		}
@@ -64,6 +64,12 @@ func (in *entry) takeKey(j *jobModel) {
 	}
 	old := in.s.keyHolders[create.JobId]
 	in.s.keyHolders[create.JobId] = j
+	if create.Template.Debounced && old != nil {
+		j.predecessor = old.predecessor
+		if old.startedBy(in.number) && old.queue == j.queue {
+			j.predecessor = old
+		}
+	}
 	isHeld := old != nil && !old.deleted && old.queue == j.queue && !old.finishedBy(in.number) &&
 		(create.UniqueKey != "" || !old.startedBy(in.number))
 	switch replaces := create.outcome == storagev1.CreateOutcome_CREATE_OUTCOME_REPLACED; {
@@ -76,10 +82,22 @@ func (in *entry) takeKey(j *jobModel) {
 
 // retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key.
 func (in *entry) retakeKey(j *jobModel) {
+	j.wasRequeued = true
 	if j.uniqueKey != "" && in.level >= 3 {
 		j.keyQueue = j.queue
 		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey+j.queue])
 		in.s.revived[j.uniqueKey+j.queue] = j
+	}
+}
+
+// followsPredecessor checks K1 for a lease: a debounced job with safe defaults starts only after its predecessor has finished, unless an
+// operator has interfered with that. j may be nil.
+func (in *entry) followsPredecessor(j *jobModel) {
+	if j == nil || j.predecessor == nil {
+		return
+	}
+	if old := j.predecessor; !old.deleted && !old.wasRequeued && old.changed < j.created && !old.finishedBy(in.number) {
+		in.c.fail("K1: shard %d: incarnation %d has started beside its predecessor %+v", in.shard, j.incarnation, old)
 	}
 }
 

@@ -163,7 +163,7 @@ func (w *crew) work(shard uint32, e *storagev1.Execution) {
 		done.Outcome, done.Error, done.WaitForUpgradeMs = storagev1.Outcome_OUTCOME_FAILED, "unknown handler", 1500
 	}
 	mayBeUnstarted := done.Outcome == storagev1.Outcome_OUTCOME_RELEASED || done.WaitForUpgradeMs > 0
-	done.Unstarted = mayBeUnstarted && e.Template.GetAtMostOnce() && e.Fencing%2 == 0
+	done.Unstarted = mayBeUnstarted && fsm.StartsOnce(e) && e.Fencing%2 == 0
 	if !done.Unstarted {
 		w.checkOnlyStart(e)
 	}

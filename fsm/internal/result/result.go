@@ -91,8 +91,6 @@ type Item struct {
 	JobID   string
 	Version uint64
 	Create  storagev1.CreateOutcome
-	// RetryingJobID is no longer set.
-	RetryingJobID string
 	// DeadlineMS and CancelRequested are the result of a heartbeat.
 	DeadlineMS      int64
 	CancelRequested bool

@@ -57,7 +57,7 @@ func TestAJobFollowsItsQueueInTheRetryFieldsThatItDoesNotSet(t *testing.T) {
 			},
 			func(p *policy) {
 				p.MaxAttempts, p.FirstDelay, p.FactorThousandths, p.MaxDelay = 5, durationpb.New(time.Second), 2000, durationpb.New(time.Hour)
-				p.JitterThousandths, p.MaxLost, p.StrictMaxElapsed = new(uint32(100)), 3, nil
+				p.JitterThousandths, p.MaxLost, p.StrictMaxElapsed = new(uint32(100)), 3, new(false)
 			},
 		},
 		"a delay above the queue's maximum": {&policy{FirstDelay: durationpb.New(2 * time.Hour)}, func(p *policy) {

@@ -100,8 +100,8 @@ func Retry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 		MaxDelay: Duration(r.MaxDelayMs), JitterThousandths: &jitter, MaxLost: r.MaxLost,
 		MaxElapsed: OptionalDuration(r.MaxElapsedMs),
 	}
-	if r.StrictMaxElapsed {
-		out.StrictMaxElapsed = new(true)
+	if r.StrictMaxElapsed || r.MaxElapsedMs != 0 {
+		out.StrictMaxElapsed = new(r.StrictMaxElapsed)
 	}
 	return out
 }

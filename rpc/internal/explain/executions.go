@@ -164,7 +164,7 @@ func (in *Input) finished(e *storagev1.Execution) finding {
 		referToParent(f, e.Parent)
 	case in.Job == nil:
 		f.fix("", "") // nothing can run without the job
-	case f.Command == "" && in.Job.Sequence == nil: // a job in a sequence cannot be triggered
+	case f.Command == "" && in.Job.Sequence == nil && in.Job.UniqueKey+in.Job.DebounceKey == "": // a job with a key cannot be triggered
 		in.runNow(f)
 	}
 	return f.of(e)
@@ -243,6 +243,9 @@ func deadCause(e *storagev1.Execution) string {
 	}
 	if e.Template.GetAtMostOnce() && len(e.Attempts) > 0 {
 		return "it starts at most once, and its attempt " + endOfOnlyAttempt(e) + ", so check what it has done before you requeue it"
+	}
+	if e.Error == fsm.OnlyAttemptError {
+		return "its only attempt was interrupted, so check what it has done before you requeue it"
 	}
 	cause := "it failed after " + failedAttempts(e)
 	if fsm.RetryOf(e).GetMaxElapsedMs() > 0 && strings.HasPrefix(e.Error, "no retry within retry.max_elapsed") {

@@ -106,7 +106,10 @@ func TestAFailedWorkflowRunIsInspectedAndRequeued(t *testing.T) {
 
 	isRepaired.Store(true)
 	s.prints("", "dead-letters requeue --repeat-step nope "+run, exit.Precondition, `no step "nope"`)
-	s.must("dead-letters", "requeue", run, "--use-current-definition")
+	for _, selection := range []string{run, "--job billing"} {
+		s.prints("", "dead-letters requeue "+selection, exit.Precondition, `step "alert" has already run`)
+	}
+	s.must("dead-letters", "requeue", run, "--use-current-definition", "--keep-step", "charge")
 	s.prints("", "jobs wait billing --raw", exit.OK, `^\{"count":3\}$`)
-	s.prints("", "jobs history billing", exit.OK, `succeeded .*\n +- .*requeued.*adopted job version`)
+	s.prints("", "jobs history billing", exit.OK, `succeeded .*\n +- .*requeued.*adopted job version.*kept charge`)
 }

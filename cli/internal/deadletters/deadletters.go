@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
@@ -71,21 +72,28 @@ func Command() *cmd.Command {
 					"An execution keeps the settings that it failed with, unless you give --use-current-definition or have updated\n" +
 					"its one-shot job. A workflow run resumes from its failed steps and items, and can get another queue or payload\n" +
 					"only from its job. A job in a sequence cannot get another queue.\n\n" +
-					"An execution keeps its journal, so a durable step that has finished runs again only with --forget.",
+					"An execution keeps its journal, so a durable step that has finished runs again only with --forget.\n\n" +
+					"A failure that may have been compensated is not requeued by default. If a workflow has run a step with when:\n" +
+					"failed, always or cleanup since, name the steps before it in --repeat-step or --keep-step. If the parent of a\n" +
+					"child job has run another step or has ended since, give --detach.",
 				Examples: `# Retry a job's dead letters in another queue.
 					carillon dead-letters requeue --job report --to-queue slow
 					# Resume a workflow's failed runs after correcting the job, and run its step "list" again.
 					carillon dead-letters requeue --job billing --use-current-definition --repeat-step list
+					# Resume a run after its refund, and charge again before shipping.
+					carillon dead-letters requeue --job order-7 --repeat-step charge
 					# Resume an order whose child "ship" failed, and start that child again.
 					carillon dead-letters requeue --job order-42 --forget ship`,
 				Sections: selection.DeadLetterSections("task queue job group all", cmd.Section{
 					Heading: "changing what runs:",
-					Names:   "to-queue payload payload-file content-type use-current-definition repeat-step forget",
+					Names:   "to-queue payload payload-file content-type use-current-definition repeat-step keep-step forget detach",
 				}),
 				Flags: selection.DeadLetterFlags(append(taskFlags,
 					flags.Bool("use-current-definition", "Adopt the job's current settings, payload and steps").Sets("use_current_definition"),
 					flags.Strings("repeat-step", "Run the step with this `NAME` and those after it again, even if they succeeded").
 						Exact().Sets("repeat_steps"),
+					flags.Strings("keep-step", "Keep the progress of the step with this `NAME` and those before it").Exact().Sets("keep_steps"),
+					flags.Bool("detach", "Run a child job again although its parent keeps the failure").Sets("detach"),
 					flags.Strings("forget", "Remove the journal entry with this `NAME`, so that its durable step runs again").Exact().Sets("forget"),
 					flags.String("to-queue", "Move the executions to this `QUEUE`").DefaultText("their original queue").Sets("to_queue"),
 					flags.String("payload", "Replace the payload with this `TEXT`").AllowEmpty().Sets("payload"),
@@ -154,6 +162,7 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	req := &carillonv1.RequeueDeadLettersRequest{
 		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
 		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"), Forget: c.StringSlice("forget"),
+		KeepSteps: c.StringSlice("keep-step"), Detach: c.Bool("detach"),
 	}
 	s := selection.DeadLettersOf(filter)
 	req.Where, req.Filter, req.Group, req.Sequence = s.Where, s.Filter, s.Group, s.Sequence
@@ -172,14 +181,10 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err := showDeadLetterTask(c, "requeued", req.RequestId, task, err); err != nil {
 		return err
 	}
-	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 && !req.UseCurrentDefinition && len(req.RepeatSteps)+len(req.Forget) == 0 {
-		// The task does not distinguish between no matches and matches that were all rejected. A server that knows those options
-		// gives the reason in a warning.
-		err = c.Print.Notef("No dead letter of tenant %s was requeued. Probably none matches. If 'carillon dead-letters list' shows some, "+
-			"their queue is draining (undrain it, or give --to-queue), their job was deleted, or another job has their unique key. "+
-			"Workflow runs and jobs in a sequence cannot be moved, and runs cannot get another payload.", c.Tenant)
+	if task.GetDoneCount() == 0 && task.GetSeenCount() > 0 {
+		return c.Print.Notef("No dead letter of tenant %s matches.", c.Tenant)
 	}
-	return err
+	return nil
 }
 
 func purgeDeadLetters(ctx context.Context, c *cmd.Call) error {
@@ -211,7 +216,8 @@ func deadLetters(c *cmd.Call) ([]string, *carillonv1.ExecutionFilter, error) {
 	return nil, filter, err
 }
 
-// showDeadLetterTask prints a task and warns about IDs that the server skipped. It returns an error if all were skipped.
+// showDeadLetterTask prints a task and warns about IDs that the server skipped. It returns an error if all were skipped, or if
+// any dead letter was refused.
 func showDeadLetterTask(c *cmd.Call, done, requestID string, task *carillonv1.Task, err error) error {
 	if err := tasks.ShowResumable(c, done, requestID, task, err); err != nil {
 		return err
@@ -219,6 +225,10 @@ func showDeadLetterTask(c *cmd.Call, done, requestID string, task *carillonv1.Ta
 	ids := slices.Sorted(slices.Values(c.Args().Slice()))
 	named := uint64(len(slices.Compact(ids))) // the server counts each once
 	switch {
+	case task.GetRefusedCount() > 0: // a warning has given the reason
+		return &client.Error{
+			Code: connect.CodeFailedPrecondition, Message: fmt.Sprintf("%d of the dead letters could not be %s", task.GetRefusedCount(), done),
+		}
 	case task.GetDoneCount() >= named:
 		return nil
 	case task.GetDoneCount() == 0:

@@ -109,6 +109,9 @@ func requeueCells(r *carillonv1.Requeue, nominal *timestamppb.Timestamp) []strin
 	if len(r.GetRepeatedSteps()) > 0 {
 		notes = append(notes, "repeated "+strings.Join(r.GetRepeatedSteps(), " and "))
 	}
+	if len(r.GetKeptSteps()) > 0 {
+		notes = append(notes, "kept "+strings.Join(r.GetKeptSteps(), " and "))
+	}
 	if len(r.GetForgotten()) > 0 {
 		notes = append(notes, "forgot "+strings.Join(r.GetForgotten(), " and "))
 	}

@@ -193,5 +193,5 @@ func TestARequeuedRunShowsNoMaximumOfAttempts(t *testing.T) {
 		s.Advance(time.Second)
 		s.expectLines("executions get "+e.Id, "attempt 2")
 	}
-	s.expectLines("executions list", `\S+~bad~\S+ mail succeeded \S+ 2 .*`, `\S+~good~\S+ mail succeeded \S+ 1/5 .*`)
+	s.expectLines("executions list", `\S+~bad~\S+ mail succeeded \S+ 2 .*`, `\S+~good~\S+ mail succeeded \S+ 1/20 .*`)
 }

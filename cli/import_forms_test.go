@@ -9,7 +9,7 @@ import (
 
 func TestImportReadsWhatExportWrites(t *testing.T) {
 	from := startReal(t)
-	from.expect("", "jobs create --id a --cron @daily --zone Europe/Berlin --overlap skip --strict-overlap --attempt-timeout 1h "+
+	from.expect("", "jobs create --id a --cron @daily --zone Europe/Berlin --overlap skip --attempt-timeout 1h "+
 		`--content-type application/json --payload-json '{"apiVersion":"v1","kind":"CronJob"}'`, exit.OK)
 	from.must("jobs", "create", "--id", "b", "--every", "2h", "--retry-max-elapsed", "1d", "--payload", "{\"id\":\"c\"}\n{\"id\":\"d\"}\n")
 	from.expect(`{"uniqueKey":"k","fairnessKey":"f","schedule":{"delay":"1w"}}`, "jobs import -", exit.OK)

@@ -78,8 +78,7 @@ var jobOperations = []jobOperation{
 var kindExceptions = []kindException{
 	{flag: "--sequence-key", in: "update queue|requeue elsewhere|trigger|edit and apply", refuses: "sequence"},
 	{flag: "--steps-file", in: "requeue elsewhere", refuses: "workflow"},
-	{flag: "--unique-key", in: "trigger", warns: "does not hold the unique key"},
-	{flag: "--(unique|debounce)-key", in: "update queue|edit and apply", warns: "does not follow the job"},
+	{flag: "--(unique|debounce)-key", in: "update queue|trigger|edit and apply", refuses: "its key would not apply"},
 	{flag: "--(unique|debounce)-key", in: "export", warns: "will have no key"},
 	// This is what the keys are for.
 	{flag: "--unique-key", in: "create again", runs: "a:old"},

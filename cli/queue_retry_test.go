@@ -15,12 +15,12 @@ func TestQueueRetryFlagsChangeOnlyWhatTheyName(t *testing.T) {
 	s.expect("", "queues get mail -o json", exit.OK, `"maxAttempts": 25`)
 	s.expect("", "queues update mail --max-attempts 1001", exit.Usage, "--max-attempts")
 	s.expect("", "queues update mail --max-attempts 9 --expected-version 1", exit.Conflict)
-	s.expect("", "queues update mail --clear retry --max-attempts 9", exit.OK, "9 attempts, first after 1s, times 2, at most 1h")
+	s.expect("", "queues update mail --clear retry --max-attempts 9", exit.OK, "9 attempts, first after 1s, times 2, at most 10m")
 	s.expect("", "queues update mail --retry-delay 2h", exit.OK, "9 attempts, first after 2h, times 2, at most 2h")
 	s.must("jobs", "create", "--id", "a", "--queue", "mail", "--every", "1h")
 	s.expect("", "jobs get a", exit.OK, "9 attempts")
 	s.must("queues", "update", "mail", "--clear", "retry")
-	s.expect("", "jobs get a", exit.OK, "5 attempts")
+	s.expect("", "jobs get a", exit.OK, "20 attempts")
 }
 
 func TestUpdatingOrExportingAJobKeepsItOnItsQueuesRetryPolicy(t *testing.T) {
@@ -48,11 +48,11 @@ func TestWithoutAQueuesPolicyExportsAndPlansShowTheDefaults(t *testing.T) {
 	s.must(words("jobs create --id slow --every 1h --retry-delay 2h --retry-jitter 0 --max-attempts 5")...)
 	s.must(words("jobs create --id eager --every 1h --retry-delay 0s --retry-max-delay 0s --strict-max-elapsed=false")...)
 	for _, id := range []string{"plain", "slow", "eager"} {
-		s.expect("", "jobs export -o json "+id, exit.OK, `"maxAttempts": 5`, `"maxLost": 3`, `"firstDelay"`, `"maxDelay"`)
+		s.expect("", "jobs export -o json "+id, exit.OK, `"maxAttempts"`, `"maxLost": 3`, `"firstDelay"`, `"maxDelay"`)
 	}
 	s.expect(s.expect("", "jobs export", exit.OK), "apply -f -", exit.OK, "3 unchanged")
 	exported := s.expect("", "jobs export plain", exit.OK)
-	s.expect(strings.Replace(exported, "maxAttempts: 5", "maxAttempts: 9", 1), "apply --dry-run -f -", exit.OK, "5 → 9")
+	s.expect(strings.Replace(exported, "maxAttempts: 20", "maxAttempts: 9", 1), "apply --dry-run -f -", exit.OK, "20 → 9")
 
 	s.must(words("queues create default --max-attempts 25")...)
 	if out := s.expect("", "jobs export slow", exit.OK, "maxAttempts: 5"); strings.Contains(out, "maxLost") {

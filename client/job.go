@@ -15,8 +15,8 @@ type (
 	// JobSpec is the API's form of a [Job]. All its fields are optional.
 	JobSpec = carillonv1.JobSpec
 	// RetryPolicy sets the number of attempts and the backoff between them, for a job
-	// or as the default of a queue. The built-in default is 5 attempts, with a delay
-	// that starts at 1 second and doubles.
+	// or as the default of a queue. The built-in default is 20 attempts, with a delay
+	// that starts at 1 second and doubles up to 10 minutes.
 	RetryPolicy = carillonv1.RetryPolicy
 	// Schedule determines when a job fires. Build one with [At], [After], [Every] or
 	// [Cron].
@@ -80,17 +80,14 @@ type Job struct {
 	// says what happened. The key is readable in the job's id, so keep secrets and
 	// personal data out of it.
 	UniqueKey, DebounceKey string
-	// StrictOverlap extends Overlap to triggered executions, and to those of a deleted
-	// job that had the same ID.
-	StrictOverlap bool
 	// TagID begins the job's id with a {tag} derived from FairnessKey, which makes a
 	// queue's per-key limits exact. The receipt has the whole id.
 	TagID bool
 	// DebounceMaxWait limits how long a job with a DebounceKey can be postponed after it
 	// was first created; 0 means no limit.
 	DebounceMaxWait time.Duration
-	// SupersedeRetries cancels the retries of the previous job with the same DebounceKey,
-	// so that it cannot run after this one.
+	// SupersedeRetries cancels the previous job with the same DebounceKey even if that is
+	// a workflow or has durable steps, instead of waiting for it to finish.
 	SupersedeRetries bool
 	// CreateBefore is a deadline for the create, on the server's clock; see
 	// [WithCreateBefore]. The zero time means none.
@@ -137,7 +134,7 @@ func (j Job) Spec() *JobSpec {
 		StartDeadline: duration(j.StartDeadline), Retention: duration(j.Retention), Overlap: j.Overlap,
 		CatchUpPerMinute: j.CatchUpPerMinute, PauseAfterFailures: j.PauseAfterFailures,
 		AttemptTimeout: duration(j.AttemptTimeout), UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
-		StrictOverlap: j.StrictOverlap, TagId: j.TagID,
+		TagId:           j.TagID,
 		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
 		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps), RunTimeout: duration(j.RunTimeout),
 		CleanupTimeout: duration(j.CleanupTimeout), AtMostOnce: j.AtMostOnce,

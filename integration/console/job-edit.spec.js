@@ -147,7 +147,6 @@ test("an edit changes only what was edited", async ({ page, open, createJob, sto
     fairnessKey: "a\nb",
     retry: { maxAttempts: 9, jitterThousandths: 0 },
     overlap: "OVERLAP_SKIP",
-    strictOverlap: true,
   });
   const before = await stored("full");
   await open("job-edit", { id: "full" });

@@ -64,8 +64,8 @@ func schedulingFacts(job *v1.Job) []fact {
 	facts = slices.Concat(facts, []fact{{"Missed runs", missed}}, plainFacts(job, jobform.MissedRuns))
 	if isRecurring(job) {
 		overlap, failures := cmp.Or(overlapInWords[job.Overlap], "Run both"), "Never"
-		if job.StrictOverlap {
-			overlap += " (manual runs count too)"
+		if job.Overlap > v1.Overlap_OVERLAP_ALLOW && !job.StrictOverlap {
+			overlap += " (manual runs do not count)"
 		}
 		if job.PauseAfterFailures > 0 {
 			failures = "After " + plural(job.PauseAfterFailures, "dead letter") + " in a row"

@@ -20,8 +20,8 @@ const demoText = `Jobs in queue demo
 
 Running the jobs with a worker
   RECEIVED      JOB         ATTEMPT     LATE  OUTCOME
-  00:00:01.000  greeting    1 of 5        0s  succeeded
-  00:00:01.000  heartbeat   1 of 5        0s  succeeded
+  00:00:01.000  greeting    1 of 20       0s  succeeded
+  00:00:01.000  heartbeat   1 of 20       0s  succeeded
 `
 
 func TestDemoShowsWhatHappens(t *testing.T) {

@@ -190,7 +190,7 @@ func (s *Server) accept(key name, spec *carillonv1.JobSpec, cronSchedule *cron.S
 	if j.Retry == nil {
 		j.Retry = &carillonv1.RetryPolicy{}
 	}
-	j.Retry.MaxAttempts = cmp.Or(j.Retry.GetMaxAttempts(), 5)
+	j.Retry.MaxAttempts = cmp.Or(j.Retry.GetMaxAttempts(), 20)
 	due := now
 	switch when := j.GetSchedule().GetWhen().(type) {
 	case *carillonv1.Schedule_At:

@@ -35,7 +35,7 @@ def test_a_function_that_fails_beside_a_wait_is_retried(app, work, combine, is_l
     assert {entry.name: entry.state for entry in job.journal()} == {"send-request": "done", "approved": "pending"}
 
 
-def test_an_earlier_error_overrides_the_suspension_only_if_it_is_raised(app, work):
+def test_a_recorded_error_does_not_override_the_suspension(app, work):
     @app.task
     def recover(case):
         try:
@@ -49,10 +49,8 @@ def test_an_earlier_error_overrides_the_suspension_only_if_it_is_raised(app, wor
                 raise carillon.NonRetryable(case) from (error if case == "raised" else suspension)
 
     work(app)
-    eventually(recover.enqueue("handled").suspension)
-    eventually(recover.enqueue("wrapped").suspension)
-    with pytest.raises(carillon.JobFailed, match="raised"):
-        recover.enqueue("raised").result(HANG)
+    for case in ("handled", "wrapped", "raised"):
+        eventually(recover.enqueue(case).suspension)
 
 
 def test_only_an_absent_payload_is_true(app, work):

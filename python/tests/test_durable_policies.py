@@ -169,18 +169,6 @@ def test_the_limits_of_a_policy(app, work):
     assert limits.enqueue().result(HANG) == 0
 
 
-def test_a_caught_error_without_a_policy_is_warned_of(app, work, caplog, queue):
-    @app.task
-    def order():
-        with contextlib.suppress(OSError):
-            current().run(queue, fail, OSError())
-        current().run("refund", int)
-
-    work(app)
-    order.enqueue().result(HANG)
-    assert f"the durable step {queue!r}: its function has failed" in caplog.text and "with_policy" in caplog.text
-
-
 def test_suspensions_and_new_steps_use_no_attempts(app, carillon_server):
     left = []
 
@@ -216,9 +204,13 @@ def test_a_cancelled_task_cleans_up(app, carillon_server, force_replay, caplog):
         child = await job.start_async("parcel", parcel.job())
         retry = job.with_policy(initial_backoff=DAY).run_async("ship", fail, OSError())
         waits = job.wait_async("approved"), job.sleep_async("timer", DAY), child.result_async(), retry
-        assert [type(error) for error in await asyncio.gather(*waits, return_exceptions=True)] == [carillon.Cancelled] * 4
-        await job.sleep_async("settle", DAY)
-        await job.run_async("refund", lambda: fail(errors.pop()) if errors else effects.append("refund"))
+        outcomes = await asyncio.gather(*waits, return_exceptions=True)
+        assert [type(error) for error in outcomes] == [carillon.Cancelled] * 4
+        try:
+            raise outcomes[0]
+        finally:
+            await job.sleep_async("settle", DAY)
+            await job.run_async("refund", lambda: fail(errors.pop()) if errors else effects.append("refund"))
 
     carillon_server.work(app, force_replay=force_replay)
     job = order.enqueue()
@@ -323,7 +315,7 @@ def test_calls_that_raised_cancelled_can_be_made_again(app, carillon_server):
         steps = job.with_policy(initial_backoff=DAY)
         outcomes = await asyncio.gather(finish(lambda: steps.run_async("refund", refund)), finish(lambda: job.sleep_async("nap", DAY)))
         traces.add(tuple(outcomes))
-        await job.sleep_async("settle", DAY)
+        await finish(lambda: job.sleep_async("settle", DAY))
 
     carillon_server.work(app, force_replay=True)
     job = order.enqueue()

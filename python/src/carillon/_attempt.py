@@ -372,14 +372,17 @@ class Attempt:
             data = unavailable_result(str(error))
         if len(data) > MAX_RESULT:
             _warn("the result of task %s was truncated, because its %d bytes exceed 256 KiB", self._kind, len(data))
-        return {"succeeded": {"result": to_base64(truncate_result(data))}}
+        succeeded: Message = {"result": to_base64(truncate_result(data))}
+        if self._journal.is_used and (lost := self.execution._carillon_scheduler().lost_children()):
+            succeeded["lostChildren"] = lost
+        return {"succeeded": succeeded}
 
     def _failure(self, error: BaseException) -> Message:
         self._journal.is_repeating = False
         error = self.imposed_ending(error) or error
         if isinstance(error, Suspended) and self._journal.snoozed:
             return {"snoozed": self._journal.snoozed}
-        error = _recorded_error(error) or error
+        error = _recorded_error(error, self._journal) or error
         if self._journal.failure is Failure.INTERRUPTED:  # The lease process may not have confirmed a lost lease yet.
             self.execution.reason = self.execution.reason or "lease_lost"
         if isinstance(error, Snooze):
@@ -399,11 +402,12 @@ class Attempt:
         failed: Message = {"error": text, **self._origin(error)}
         if isinstance(error, NonRetryable | RetryAfter | ServerNeedsUpgrade | _Recorded):
             failed["error"] = text.partition(": ")[2] or text
-        if isinstance(error, NonRetryable | _Recorded):
+        step = error.step if isinstance(error, StepFailed) else self._journal.failed_step(error)
+        if step or isinstance(error, NonRetryable | _Recorded):
             failed["nonRetryable"] = True
-        if isinstance(error, StepFailed) and self.execution._carillon_scheduler().names.is_last_word(error.step):
-            failed["failedStep"] = error.step
-        if isinstance(error, RetryAfter):
+        if step and self.execution._carillon_scheduler().names.is_last_word(step):
+            failed["failedStep"] = step
+        if isinstance(error, RetryAfter) and not step:
             failed["retryAfter"] = duration("delay", error.delay)
         is_too_old = isinstance(error, NeedsUpgrade | ServerNeedsUpgrade) or (self._kind and not self._task)
         if is_too_old and self.host.options.wait_for_upgrade:  # The lease process logs this, at a limited rate.
@@ -462,12 +466,12 @@ def _scheduler(host: Host, number: int, lease: Message, journal: Journal) -> Sch
     return Scheduler(journal, store, linger, received_order=lease.get("receivedOrder", 0), forces_replay=host.options.forces_replay)
 
 
-def _recorded_error(error: BaseException) -> BaseException | None:
+def _recorded_error(error: BaseException, journal: Journal) -> BaseException | None:
     """Returns error if it comes from the journal, or the first member of a group, as from a TaskGroup, that has only such errors."""
     if isinstance(members := getattr(error, "exceptions", None), tuple) and members:  # Python 3.10 has no BaseExceptionGroup.
-        found = [_recorded_error(member) for member in members]
+        found = [_recorded_error(member, journal) for member in members]
         return found[0] if all(found) else None
-    return error if isinstance(error, _Recorded) else None
+    return error if isinstance(error, _Recorded) or journal.failed_step(error) else None
 
 
 def _warn(text: str, *arguments: object, error: BaseException | None = None) -> None:

@@ -51,12 +51,15 @@ class Executor(ThreadPoolExecutor):
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         attempt = active.get(None)
         threads = attempt.call_threads if attempt else set()
+        cleanup = attempt.execution._carillon_journal.cleanup if attempt else None
+        scope = cleanup.in_pool_thread() if cleanup and cleanup.includes_caller() else contextlib.nullcontext()
 
         def run() -> T:
             _django_connections.check_at_next_use()
             threads.add(threading.get_ident())
             try:
-                return function(*args, **kwargs)
+                with scope:
+                    return function(*args, **kwargs)
             finally:
                 threads.discard(threading.get_ident())
 

@@ -93,11 +93,13 @@ class StepFailed(Exception):
 
 
 class Cancelled(Exception):
-    """A job with cleanup_timeout was cancelled. Its task may make further durable calls, and the job then ends as cancelled.
+    """A job with cleanup_timeout was cancelled. Its task may clean up, and the job then ends as cancelled.
 
     The functions that are running finish first. Then every call that is waiting, or that would begin new work, raises it, and every replay
     raises it at the same calls. Once the task has received the failure of a step or a child, its further steps may be compensations, so
     they never raise it.
+
+    Make the cleanup's calls in the except or finally block that handles it. Until a branch has done so, its other calls raise it again.
     """
 
 

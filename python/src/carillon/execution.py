@@ -144,8 +144,10 @@ class Execution:
     def run(self, name: str, function: Callable[_P, _R], /, *args: _P.args, **kwargs: _P.kwargs) -> _R:
         """Calls function unless its result is stored, and returns the stored JSON as the function's return annotation declares.
 
-        An exception stores nothing, so use with_policy if the task catches it. A crash before the result is stored repeats the function.
-        It cannot make durable calls.
+        If function raises an exception, run raises a copy with the same classes, message and plain attributes. If the task does not catch
+        it, the job is retried. If the task goes on, the failure is recorded, and every replay raises the same copy.
+
+        A crash before the result is stored repeats the function. It cannot make durable calls.
         """
         return StepRunner(self, None).run(name, function, *args, **kwargs)
 
@@ -199,7 +201,7 @@ class Execution:
         return await AsyncCall(self._carillon_scheduler()).wait_any(name, signals, timeout)
 
     def start(self, name: str, job: Startable[_R]) -> Child[_R]:
-        """Creates a child from task.job(...) or a workflow. It is cancelled if this job ends first, other than as a dead letter."""
+        """Creates a child from task.job(...) or a workflow. It is cancelled with this job, or if it loses a race."""
         return run_inline(Call(self._carillon_scheduler()).start(name, job))
 
     async def start_async(self, name: str, job: Startable[_R]) -> Child[_R]:

@@ -1,4 +1,4 @@
-"""The asyncio tasks that make up one attempt on one event loop. Of its methods, other threads call only observe."""
+"""The asyncio tasks that make up one attempt on one event loop. Of its methods, other threads call only observe and frames."""
 
 from __future__ import annotations
 
@@ -6,13 +6,14 @@ import asyncio
 import contextlib
 import contextvars
 import threading
+import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from ..errors import Cancelled
+from .cleanup import Cleanup
 from .requests import Activity, Request
-from .unread import UnreadCancellations, error_of
-from .waits import Wait, blocker, describe
+from .waits import Wait, blocker, describe, error_of, frames
 
 Task = asyncio.Future[Any]
 
@@ -36,20 +37,20 @@ class _TaskFactory:
         task = self._inner(loop, coroutine, **options) if self._inner else asyncio.Task(coroutine, loop=loop, **options)
         if (branches := owner.get()) is not None and branches.loop is loop:
             branches.add(task, coroutine)
+            if branches.cleanup.includes_caller():
+                branches.cleanup.add(task)
         return task
 
 
 class Branches:
     """With owns_loop, the attempt has created the loop itself, so all of its tasks are branches."""
 
-    def __init__(self, *, owns_loop: bool) -> None:
+    def __init__(self, cleanup: Cleanup, *, owns_loop: bool) -> None:
         self.loop = asyncio.get_running_loop()
         self.thread = threading.get_ident()
         self.is_blocked = False
         """Whether a blocking durable call keeps the loop from running."""
-        self.escaped: list[BaseException] = []
-        """The exceptions with which branches have ended."""
-        self.cancellations = UnreadCancellations()
+        self.cleanup = cleanup
         self._owns_loop = owns_loop
         self._root: Task | None = None
         self._coroutines: dict[Task, object] = {}
@@ -92,15 +93,13 @@ class Branches:
     def calling(self, request: Request) -> Iterator[None]:
         task = _current_task()
         self.add(task, task.get_coro())
+        request.branch = None if task is self._root else task
         self._calls[task] = request
         self._free.discard(task)
         self._receivers.add(task)
         self._new_calls.add(task)
         try:
             yield
-        except Cancelled:
-            self.cancellations.watch(self._coroutines)
-            raise
         finally:
             self.leave_call(task)
 
@@ -114,11 +113,8 @@ class Branches:
             self._free.add(task)
 
     def _ended(self, task: Task) -> None:
-        if isinstance(error := error_of(task), Exception):
-            self.escaped.append(error)
-            self.cancellations.note_end(task)
-        elif error:  # The attempt's ending is not this branch's error.
-            task.exception()
+        if (error := error_of(task)) and (isinstance(error, Cancelled) or not isinstance(error, Exception)):
+            task.exception()  # The attempt's ending is not this branch's error, so asyncio need not log it.
         self._forget(task)
 
     def _forget(self, task: Task) -> None:
@@ -126,6 +122,9 @@ class Branches:
         self._waits.pop(task, None)
         self._free.discard(task)
         self._receivers.discard(task)
+
+    def frames(self) -> list[types.FrameType]:
+        return [frame for coroutine in self._coroutines.copy().values() for frame in frames(coroutine)]
 
     async def observe(self, activity: Activity) -> None:
         """Waits until no branch can run, and adds what they are doing to activity."""
@@ -141,6 +140,7 @@ class Branches:
             activity.work += seen.result().work
             activity.background += seen.result().background
             activity.timed += seen.result().timed
+            activity.joined |= seen.result().joined
 
     def _settle(self, report: Callable[[Activity], object], quiet: int = 0, iterations: int = 0) -> None:
         if self._owns_loop and quiet == _QUIET_ITERATIONS - 1:
@@ -156,6 +156,7 @@ class Branches:
         self._timed_calls.update(task for task in self._new_calls if self._wait(task).has_timeout)
         self._new_calls.clear()
         activity = Activity(timed=[self._calls[task] for task in self._timed_calls])
+        activity.joined = {member for task in self._free for member in self._wait(task).members or ()}
         working = self._working()
         races = [task for task in self._free if self._wait(task).is_race]
         for task in self._free:

@@ -24,11 +24,12 @@ from .._outcomes import Interrupted, Snooze
 from .._results import result_of
 from .._wire import MAX_RESULT, Duration, Message, duration, timestamp, to_base64
 from ..errors import JobFailed, ResultTruncated, ResultUnavailable, StepFailed
-from . import branches
+from . import branches, copies, guesses, threads
+from .entries import details_of
 from .journal import Failure, Journal, Suspended
 from .names import MAX_NAME_BYTES
 from .policy import Policy, TimedOut, time_limit
-from .requests import Kind, Permit, Reply, Request
+from .requests import Kind, Permit, Reply, Request, StepError
 from .scheduler import Scheduler
 
 log = logging.getLogger("carillon.worker")
@@ -39,6 +40,8 @@ R_co = TypeVar("R_co", covariant=True)
 _CHILD_FAILURES = {"JOURNAL_STATE_FAILED": "dead", "JOURNAL_STATE_CANCELLED": "cancelled"}
 _NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _UNDECLARED_ADVICE = "give the step a function with a return annotation, which a lambda cannot have"
+
+_ONE_TRY = Policy(1, 0, None, None)
 
 _enclosing: contextvars.ContextVar[FunctionCall] = contextvars.ContextVar("carillon.durable")
 
@@ -117,15 +120,19 @@ class Call:
 
     async def run(self, name: str, function: Callable[[], Any], policy: Policy | None = None) -> Any:
         hint = _result_hint(function)
-        with self._in_progress(Request("run", name)):
+        with self._in_progress(Request("run", name, has_policy=policy is not None)):
             reply = await self._exchange(self._scheduler.submit)
             while isinstance(reply, Permit):
-                item = await self._try(name, function, hint, policy, reply.attempt)
+                item = self._guess() if reply.is_guess else await self._try(name, function, hint, policy, reply.attempt)
                 reply = await self._exchange(functools.partial(self._scheduler.report, item=item))
         (entry,) = reply
+        if not policy and (stored := details_of(entry)) and "python" in stored:
+            failed = StepError(entry["name"], stored["python"], copies.build(stored["python"]), is_recorded=True)
+            self._journal.step_errors.append(failed)
+            raise failed.copy
         if entry["state"] == "JOURNAL_STATE_FAILED":
             details = entry.get("error", ""), entry.get("errorType", ""), entry.get("failures", 0), entry.get("timedOut", False)
-            raise StepFailed(name, *details)
+            raise StepFailed(entry["name"], *details)
         with self._decoding():
             return result_of(entry, hint, f"the durable step {name!r}")
 
@@ -209,10 +216,9 @@ class Call:
         is_valid = isinstance(name, str) and _NAME.fullmatch(name) and len(name.encode()) <= MAX_NAME_BYTES
         if not is_valid and self._request.kind != "results":
             journal.fail(Failure.PERMANENT, f"a durable step's name must be 1 to 128 bytes without control characters, not {name!r:.200}")
-        failed, journal.last_error = journal.last_error, None
-        if failed and failed[0] != name and not journal.snoozed:
-            problem = "its function has failed and the task has gone on, but the next replay will call the function again"
-            _round_trip.warn_once(f"the durable step {failed[0]!r}", "failure", f"{problem}; use with_policy to record the failure")
+        if journal.snooze:
+            raise journal.snooze
+        self._request.is_cleanup = journal.cleanup.admit_caller()
 
     @contextlib.contextmanager
     def _in_branch(self) -> Iterator[None]:
@@ -227,6 +233,8 @@ class Call:
         if blocked is not None and len(blocked) > 1 and request.kind not in ("run", "child"):
             journal.fail(Failure.PERMANENT, f"{step} would block the task's other branches; await the call that ends in _async instead")
         request.thread = threading.get_ident()
+        if request.thread != journal.threads.root and blocked is None:
+            request.branch = threads.current_branch()
         journal.threads.in_call.add(request.thread)
         if blocked is not None:
             blocked.is_blocked = True
@@ -253,24 +261,47 @@ class Call:
         return _background.run(exchange())
 
     async def _try(self, name: str, function: Callable[[], Any], hint: Any, policy: Policy | None, attempt: int) -> Message:
-        """Calls a function once, and returns the item to record. It raises the errors that are not recorded."""
+        """Calls a function once, and returns the item to record. It raises what is not a failure of the step."""
         self._journal.raise_if_interrupted()
         began = time.monotonic()
         token = _enclosing.set(FunctionCall(self._journal, name))
         try:
             value = await self._invoke(function, policy.timeout if policy else None)
         except BaseException as error:
-            if not policy or not isinstance(error, Exception | TimedOut) or isinstance(error, Snooze):
-                self._journal.note_error(name, error, self._request.thread)
+            if isinstance(error, Snooze):
+                self._journal.snooze = error
+            if isinstance(error, Snooze) or not isinstance(error, Exception | TimedOut):
                 raise
+            run_time = {"runTime": duration("time", time.monotonic() - began)}
+            if not policy:
+                return self._fail_without_policy(error, attempt, run_time)
             self._raise_if_stopped()
             log.warning("the durable step %r failed in its attempt %d", name, attempt, exc_info=error)
-            return {"failure": policy.failure(attempt, error) | {"runTime": duration("time", time.monotonic() - began)}}
+            return {"failure": policy.failure(attempt, error) | run_time}
         finally:
             with contextlib.suppress(ValueError):  # An abandoned coroutine is closed in another context.
                 _enclosing.reset(token)
         run: Message = {"runTime": duration("time", time.monotonic() - began), "result": self._encode(value, hint)}
         return {"run": run | {"policy": policy.message} if policy else run}
+
+    def _fail_without_policy(self, error: BaseException, attempt: int, run_time: Message) -> Message:
+        """Leaves the error in the request, and returns no item, because it is recorded only if the task goes on."""
+        if self._is_stopped():
+            raise error
+        description = copies.describe(error)
+        failure = _ONE_TRY.failure(attempt, error) | run_time
+        self._request.error = StepError(self._request.name, description, copies.build(description, error), failure)
+        return {}
+
+    def _guess(self) -> Message:
+        frames = threads.stacks_of(threading.get_ident(), self._journal.threads.root)
+        frames += [frame for found in self._journal.loops.copy().values() for frame in found.frames()]
+        copy = copies.build(description := guesses.describe_unknown_error(frames))
+        self._request.error = StepError(self._request.name, description, copy, _ONE_TRY.failure(1, copy), is_guess=True)
+        return {}
+
+    def _is_stopped(self) -> bool:
+        return self._journal.interrupted.is_set()
 
     def _raise_if_stopped(self) -> None:
         """A function that was interrupted has not failed, whatever it raises."""
@@ -349,6 +380,9 @@ class AsyncCall(Call):
             if self._journal.snoozed:
                 raise Suspended from None
             raise
+
+    def _is_stopped(self) -> bool:
+        return super()._is_stopped() or self._cancellation is not None
 
     def _raise_if_stopped(self) -> None:
         super()._raise_if_stopped()

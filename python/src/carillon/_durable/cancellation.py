@@ -4,7 +4,8 @@ Once the journal has a cancellation, no call begins and no wait receives an outc
 functions in progress have been delivered and only held calls are left, the attempt records their names as the interruption. That is
 released like any outcome, and the named calls raise Cancelled, one at a time.
 
-A step that the task calls after it has seen a failure may be a compensation, so it is not held.
+A step that the task calls after it has seen a failure may be a compensation, so it is not held. Apart from such steps, only the
+cleanup makes calls after the interruption. Any other call raises Cancelled again.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from collections.abc import Collection
 from ..errors import Cancelled
 from .entries import Entries
 from .journal import Journal
-from .requests import Request, State
+from .requests import Request
 
 
 class Cancellation:
@@ -26,7 +27,7 @@ class Cancellation:
         self._entries = entries
         self._is_released = False
         self._owed: list[str] = []  # the names in the interruption that no call had when it was released
-        self._raised: list[Cancelled] = []  # until the task has reacted with another call
+        self._is_unrestricted = False
 
     @property
     def position(self) -> float:
@@ -61,36 +62,32 @@ class Cancellation:
         return named, missing
 
     def release(self, requests: Collection[Request]) -> None:
-        """Marks the calls that raise. If one is missing, a deployment may have renamed it, so those without an entry raise too."""
+        """Marks the calls that raise. Those that the interruption does not name came too late for it, or a deployment has renamed them."""
         named, self._owed = self.match(requests)
         self._is_released = True
+        self._journal.cleanup.begin(self._journal.threads.root)
         for request in requests:
-            request.precedes_cancellation = True
-            if self._owed and request.state is State.NEW and not request.may_compensate:
+            if request not in named and self._is_forbidden(request):
                 request.cancelled_order = -1
         for order, request in enumerate(named, start=-len(named) - 1):
             request.cancelled_order = order
 
     def admit(self, request: Request) -> None:
-        """Marks a new call if it has come too late for the release of an interruption that names it."""
+        """Marks a new call if it is no cleanup, or has come too late for the release of an interruption that names it."""
         request.may_compensate = request.kind == "run" and self._journal.has_seen_failure
         if self._owed and (name := self.name_of(request)) in self._owed:
             self._owed.remove(name)
             request.cancelled_order = -1
+        elif self._is_released and self._is_forbidden(request):
+            request.cancelled_order = -1
+
+    def _is_forbidden(self, request: Request) -> bool:
+        if request.is_cleanup or request.may_compensate or not self._entries.interruption:
+            return False
+        entries, order = [self._entries.by_name.get(name, {}) for name in request.names], self._entries.interruption["finishOrder"]
+        # Up to 0.5.0, any call could follow the interruption, and a replay of such a journal takes the same branch.
+        self._is_unrestricted |= any(entry.get("position", 0) > order and not entry.get("recordsFailures") for entry in entries)
+        return not self._is_unrestricted and any((entry.get("finishOrder") or math.inf) > order for entry in entries)
 
     def error_for(self, request: Request) -> Cancelled:
-        self._raised.append(Cancelled(f"the job was cancelled at the durable step {self.name_of(request)!r}"))
-        return self._raised[-1]
-
-    def repeat_if_unnoticed(self, requests: Collection[Request]) -> bool:
-        """Marks the task's next call if Cancelled has only ended branches that nothing has read, as asyncio.wait allows."""
-        if not self._raised or any(request.cancelled_order for request in requests):
-            return False
-        if not (later := [request for request in requests if not request.precedes_cancellation and not request.may_compensate]):
-            return False
-        loops = self._journal.loops.copy().values()
-        is_unnoticed = all(any(branches.cancellations.is_unread(error) for branches in loops) for error in self._raised)
-        self._raised.clear()
-        if is_unnoticed:
-            later[0].cancelled_order = -1
-        return is_unnoticed
+        return Cancelled(f"the job was cancelled at the durable step {self.name_of(request)!r}")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import math
 import time
 from collections.abc import Iterable
@@ -19,6 +21,12 @@ def has_failed(entry: Message) -> bool:
     return entry["state"] in ("JOURNAL_STATE_FAILED", "JOURNAL_STATE_CANCELLED")
 
 
+def details_of(entry: Message) -> Message | None:
+    """Returns the order and the description of the recorded error of a step without a policy."""
+    is_error = kind_of(entry) == "run" and has_failed(entry) and entry.get("result")
+    return json.loads(base64.b64decode(entry["result"])) if is_error else None
+
+
 def kind_of(entry: Message) -> str:
     return str(entry["kind"]).removeprefix("JOURNAL_KIND_").lower()
 
@@ -32,6 +40,10 @@ class Entries:
         self.interruption: Message | None = None
         """The cancellation with the names of its calls, once those are recorded."""
         self.last_order = 0
+        self.must_suspend = False
+        """Whether a failed child has been requeued, so that only a replay can receive its outcome."""
+        self.has_old_entries = False
+        """Whether an SDK up to 0.5.0 has added any."""
         self.free_entries: float = MAX_ENTRIES
         self.free_bytes: float = math.inf
         self.as_of: dict[str, int] = {}
@@ -51,6 +63,7 @@ class Entries:
             self._seen.add(status["cancellation"]["position"])
         if order >= self.last_order:
             self.last_order, self.free_entries, self.free_bytes = order, status.get("freeEntries", 0), status.get("freeBytes", 0)
+            self.must_suspend = status.get("mustSuspend", False)
 
     def _add(self, entry: Message, order: int, status: Message) -> None:
         name = entry.get("name", "")
@@ -59,7 +72,10 @@ class Entries:
             self.interruption = entry
         if kind_of(entry) == "cancellation" or (name in self.by_name and not is_pending(self.by_name[name])):
             return
+        if details := details_of(entry):  # The task received the error before it was recorded.
+            entry = {**entry, "position": details["order"], "finishOrder": details["order"]}
         self.by_name[name] = entry
+        self.has_old_entries |= not entry.get("recordsFailures")
         self.as_of[name] = max(self.as_of.get(name, 0), order)
         if is_pending(entry) and "deadline" in entry:
             remaining = parse_timestamp(entry["deadline"]) - parse_timestamp(status["time"])
@@ -73,7 +89,7 @@ class Entries:
         """Reports whether something unknown has happened between two orders."""
         return any(order not in self._seen for order in range(before - 1, after, -1))
 
-    def outcome_orders(self) -> list[int]:
+    def outcome_orders(self) -> list[float]:
         """Returns the orders of all outcomes, the latest first. A child has two: its start and its end."""
         finishes = [entry["finishOrder"] for entry in self.by_name.values() if not is_pending(entry)]
         starts = [entry["position"] for entry in self.by_name.values() if kind_of(entry) == "child"]

@@ -13,9 +13,11 @@ from collections.abc import Callable
 from typing import NoReturn
 
 from .._abandonable import Abandonable
-from .._outcomes import Interrupted
+from .._outcomes import Interrupted, Snooze
 from .._wire import Message
 from .branches import Branches
+from .cleanup import Cleanup
+from .requests import StepError
 from .threads import Threads
 
 
@@ -41,6 +43,7 @@ class Journal:
         self.key_scope: str = lease.get("keyScope") or self.execution_id
         """What the idempotency keys of steps are derived from. That of a child survives a restore."""
         self.interrupted = interrupted
+        self.cleanup = Cleanup()
         self.threads = Threads()
         self.loops: dict[asyncio.AbstractEventLoop, Branches] = {}
         self.functions: dict[Abandonable, asyncio.AbstractEventLoop] = {}
@@ -56,10 +59,11 @@ class Journal:
         """Whether the task is only doing again what it did before its last suspension."""
         self.snoozed: Message | None = None
         """The API's Snoozed, once the task is suspended."""
-        self.last_error: tuple[str, Exception, int | None] | None = None
-        """The step, the error and the thread of a function without a policy that has failed since the latest call began."""
+        self.step_errors: list[StepError] = []
+        """The errors of steps without a policy that the task has received."""
+        self.snooze: Snooze | None = None
+        """What a function has raised. It is not a failure, so no later call may compensate for it."""
         self._failures = [(Failure.NONE, "")]
-        self._function_errors: dict[str, Exception] = {}
         self._override: BaseException | None = None
 
     @property
@@ -89,24 +93,18 @@ class Journal:
     def branches(self) -> Branches:
         """Returns the task's branches on the running event loop."""
         if (loop := asyncio.get_running_loop()) not in self.loops:
-            self.loops[loop] = Branches(owns_loop=threading.get_ident() == self.threads.root)
+            self.loops[loop] = Branches(self.cleanup, owns_loop=threading.get_ident() == self.threads.root)
         return self.loops[loop]
 
-    def note_error(self, name: str, error: BaseException, thread: int | None) -> None:
-        """Remembers the unrecorded error of a function, so that a suspension cannot hide it."""
-        if isinstance(error, Exception):
-            self._function_errors[name] = error
-            self.has_seen_failure = True
-            self.last_error = name, error, thread
+    def suspend(self, snoozed: Message, unnoticed: BaseException | None) -> None:
+        """unnoticed is the error of a function that nothing would call again during the suspension. It fails the attempt instead."""
+        self.snoozed, self._override = snoozed, unnoticed or self.snooze
 
-    def suspend(self, snoozed: Message) -> None:
-        """If a function's error has ended its branch while the others were waiting, nothing would call the function again."""
-        self.snoozed = snoozed
-        if self.last_error:
-            _, error, thread = self.last_error
-            escaped = (found for branches in self.loops.copy().values() for found in branches.escaped)
-            if thread not in (None, self.threads.root) or any(found is error for found in escaped):
-                self._override = error
+    def failed_step(self, error: BaseException) -> str | None:
+        """Returns the step without a policy whose recorded failure is error, if another attempt could only end in the same way."""
+        if not all(failed.is_recorded for failed in self.step_errors):
+            return None
+        return next((failed.name for failed in self.step_errors if failed.copy is error), None)
 
     def overriding_error(self, raised: BaseException | None) -> BaseException | None:
         """Returns a function's error that the task has raised in spite of its suspension, or has not seen."""
@@ -118,17 +116,14 @@ class Journal:
         if error is None or isinstance(error, Suspended | asyncio.CancelledError) or id(error) in seen:
             return None
         seen.add(id(error))
-        if any(error is known for known in self._function_errors.copy().values()):
+        if any(error is known for known in (self.snooze, *(failed.copy for failed in self.step_errors if not failed.is_recorded))):
             return error
         if isinstance(members := getattr(error, "exceptions", None), tuple):  # Python 3.10 has no BaseExceptionGroup.
             return next(filter(None, (self._find_function_error(member, seen) for member in members)), None)
         return error if self._find_function_error(error.__cause__ or error.__context__, seen) else None
 
     def forget_errors(self) -> None:
-        self._function_errors, self._override, self.last_error = {}, None, None
-        for branches in self.loops.copy().values():
-            branches.escaped.clear()
-            branches.cancellations.close()
+        self.step_errors, self._override, self.snooze = [], None, None
 
     def unwind(self) -> None:
         for branches in self.loops.copy().values():

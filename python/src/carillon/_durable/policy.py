@@ -39,7 +39,7 @@ class Policy:
         failure: Message = {"attempt": attempt, "policy": self.message}
         if isinstance(error, TimedOut):
             return failure | {"error": f"timed out after {self.timeout:g}s", "errorType": "TimeoutError", "timedOut": True}
-        failure["error"] = first_bytes(clean_text(_text_of(error)), 4096).decode()
+        failure["error"] = first_bytes(clean_text(text_of(error)), 4096).decode()
         failure["errorType"] = type(error).__name__
         if isinstance(error, NonRetryable):
             failure["nonRetryable"] = True
@@ -54,7 +54,7 @@ def _backoff(name: str, value: Duration) -> str:
     return duration(name, value)
 
 
-def _text_of(error: BaseException) -> str:
+def text_of(error: BaseException) -> str:
     try:
         return str(error)
     except Exception:

@@ -17,6 +17,8 @@ class State(enum.Enum):
     NEW = enum.auto()
     """It has no entry, and nothing has been done for it."""
     RUNNING = enum.auto()
+    FAILED = enum.auto()
+    """Its function has no policy and has failed, and the error awaits its turn."""
     RECORDING = enum.auto()
     RECORDED = enum.auto()
     """Its entry is pending, or it has finished and awaits its turn."""
@@ -28,6 +30,26 @@ class Permit:
 
     attempt: int
     """The number of this call of the function, from 1."""
+    is_guess: bool = False
+    """The call must report an unknown error instead; see the module guesses."""
+
+
+@dataclass(eq=False)
+class StepError:
+    """The failure of a step without a policy."""
+
+    name: str
+    description: Message
+    copy: Exception
+    """What the call raises."""
+    failure: Message = field(default_factory=dict)
+    """The API's JournalFailure, without its details."""
+    is_guess: bool = False
+    is_recorded: bool = False
+    order: float = 0
+    """Its place among the outcomes, which lies between two of the journal's orders."""
+    branch: object = None
+    bystanders: set[object] = field(default_factory=set)
 
 
 Reply = Permit | list[Message] | BaseException
@@ -45,11 +67,21 @@ class Request:
     children: list[str] = field(default_factory=list)
     thread: int | None = None
     """The thread that the call blocks, unless it is async."""
+    branch: object = None
+    """The asyncio task, the future of a pool or the thread that makes the call, unless the task itself does."""
+    has_policy: bool = False
     state: State = State.NEW
+    error: StepError | None = None
+    received_order: float = 0
+    """The highest order that the task had received when it made the call."""
+    follows: list[StepError] = field(default_factory=list)
+    """The unrecorded errors that the task had received by then."""
+    is_deferred: bool = False
+    """Whether it follows a failure, and waits for the steps that are in progress."""
     reply: Callable[[Reply], None] = lambda reply: None
     may_compensate: bool = False
     """Whether it is a step that the task has called after it had seen a failure."""
-    precedes_cancellation: bool = False
+    is_cleanup: bool = False
     cancelled_order: int = 0
     """Is negative if it is about to raise Cancelled, which therefore precedes all other outcomes."""
 
@@ -75,5 +107,7 @@ class Activity:
     """The same for branches that nothing awaits. They may belong to a library, and never end."""
     timed: list[Request] = field(default_factory=list)
     """The calls that race an ordinary timer."""
+    joined: set[object] = field(default_factory=set)
+    """The asyncio tasks whose outcomes a branch is collecting."""
     blocks_loop: bool = False
     """A blocking call was made on an event loop."""

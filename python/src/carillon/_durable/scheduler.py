@@ -8,19 +8,22 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import json
 import logging
 import math
 import time
 from collections.abc import Iterable
 
 from .._outcomes import Interrupted
-from .._wire import Message
+from .._wire import Message, to_base64
 from .cancellation import Cancellation
-from .entries import has_failed, is_pending, kind_of
+from .entries import details_of, has_failed, is_pending, kind_of
+from .failures import Failures
+from .guesses import Guesses, note_for
 from .journal import Failure, Journal, Suspended
 from .linger import Linger
 from .names import Names
-from .requests import Activity, Permit, Reply, Request, State
+from .requests import Activity, Permit, Reply, Request, State, StepError
 from .session import Session
 from .store import Store
 
@@ -32,6 +35,8 @@ _LONG_POLL = 30.0
 _POLL_MARGIN = 0.1
 """How long after the end of the linger its poll may respond. Cancelling a poll costs its connection."""
 _MAX_AWAITS = 1000
+_ORDER_STEP = 1 / 4096
+"""The distance between unrecorded errors, more of which fit between two orders than into a journal."""
 _TIMER_ADVICE = (
     "races an ordinary timer or timeout, which a replay would start again; use the timeout of wait, wait_any or first, "
     "race it against sleep_async, or give a function a timeout through with_policy"
@@ -44,6 +49,7 @@ class Scheduler:
     def __init__(self, journal: Journal, store: Store, linger: Linger, *, received_order: int = 0, forces_replay: bool = False) -> None:
         self.journal = journal
         self.has_server = store.has_server
+        self._takes_hints = store.takes_hints
         self._session = Session(journal, store, self.wake)
         self._entries = self._session.entries
         self.names = Names(self._entries)
@@ -54,11 +60,15 @@ class Scheduler:
         self._driver: asyncio.Task[None] | None = None
         self._wakeup: asyncio.Future[None] | None = None
         self._arrivals: list[Request] | None = []  # until the journal is loaded
-        self._loaded_order = self._received_order = 0
+        self._loaded_order = 0
+        self._received_order = self._error_order = 0.0
         self._repeated_order = received_order
-        self._unreplayed: list[int] = []  # the orders of earlier attempts' outcomes that are still ahead, the next one last
+        self._unreplayed: list[float] = []  # the orders of earlier attempts' outcomes that are still ahead, the next one last
         self._progress_time = time.monotonic()
         self._cancellation = Cancellation(journal, self._entries)
+        self._failures = Failures()
+        self._guesses = Guesses(self.names)
+        self._awaited_children: set[str] = set()
         self._suspended_threads: set[int | None] = set()
         self._awaits: dict[str, None] = {}
         self._withdrawals = 0
@@ -71,11 +81,21 @@ class Scheduler:
         self.wake()
 
     def report(self, request: Request, item: Message) -> None:
-        """Records the result or the failure of a function."""
-        self._session.record(request, {**item, "hadRoom": True})
+        """Records the result or the failure of a function. The error of one without a policy only gets its place among the outcomes."""
+        if not (error := request.error):
+            return self._session.record(request, {**item, "hadRoom": True})
+        after = self._received_order if error.is_guess else max(self._entries.last_order, self._error_order)
+        error.order = self._error_order = max(after, self._error_order) + _ORDER_STEP
+        request.state = State.FAILED
+        self.wake()
+
+    def lost_children(self) -> list[int]:
+        """Returns the positions of the unfinished children that the task has begun to wait for."""
+        entries = [self._entries.by_name[name] for name in self._awaited_children if self._takes_hints]
+        return sorted(entry["position"] for entry in entries if is_pending(entry))
 
     def withdraw(self, request: Request) -> None:
-        """Ends a call that was cancelled, or whose function has failed without a policy."""
+        """Ends a call that was cancelled, or whose function was stopped."""
         if self._arrivals and request in self._arrivals:
             self._arrivals.remove(request)
         if request in self._requests:
@@ -91,13 +111,22 @@ class Scheduler:
 
     async def close(self) -> None:
         """Waits until the functions that the task has left running are recorded."""
-        if self._forces_replay and not self.journal.has_failed and not self.journal.snoozed:
+        has_returned = not self.journal.has_failed and not self.journal.snoozed and not self._guesses.errors
+        if self._forces_replay and has_returned:
             if not self.journal.is_used:
                 await self._load()
             self._check_determinism()
         for request in list(self._requests):
             if request.thread is None and not self._loop_threads():  # The task has stopped a loop of its own.
                 self._remove(request)
+        if has_returned and not self.journal.failure:
+            self._record_errors(self._failures.unrecorded)
+        await self._drain()
+        if self._guesses.errors and not self.journal.failure and not self.journal.interrupted.is_set():
+            self._refute_guesses(Activity())
+            await self._drain()
+
+    async def _drain(self) -> None:
         self.wake()
         while self._driver:
             await asyncio.shield(self._driver)
@@ -144,6 +173,9 @@ class Scheduler:
             return self.journal.note_failure(Failure.PERMANENT, problem)
         if request.kind == "results" or request.name in self._entries.by_name:
             request.state = State.RECORDED
+        request.received_order = self._received_order
+        self._awaited_children.update(request.children)
+        self._failures.admit(request)
         self._cancellation.admit(request)
 
     async def _observe(self) -> Activity:
@@ -167,27 +199,32 @@ class Scheduler:
             return 0
         if self.journal.failure or not self._requests:
             return math.inf
-        if self._cancellation.repeat_if_unnoticed(self._requests):
-            self._queue = []
         order, request = self._next_outcome()
         if activity.is_settling or self._awaits_ordinary_work(order, activity):
             return self._recheck_delay()
         if order == math.inf:
             return self._begin_work(activity)
-        if self._forces_replay and order > self._loaded_order and self._finished_name() and not self.journal.is_closed:
+        if self._must_replay(order, request):
             return self._force_replay(activity)
-        if self._may_be_preceded(int(order)):
+        if self._may_be_preceded(math.ceil(order)):
             return math.inf
-        self._release(int(order), request)
+        self._release(order, request)
         return 0
+
+    def _must_replay(self, order: float, request: Request | None) -> bool:
+        if self.journal.is_closed or (request and request.error) or self._guesses.errors:
+            return False
+        is_forced = self._forces_replay and order > self._loaded_order
+        is_needed = self._entries.must_suspend and not self._session.recording and not self._in_state(State.RUNNING)
+        return (is_forced or is_needed) and bool(self._finished_name())
 
     def _dismiss_calls(self) -> bool:
         """Ends the calls that cannot continue, because the attempt is ending."""
         journal, dismissed = self.journal, list[Request]()
         if journal.failure or journal.interrupted.is_set() or journal.is_closed:
-            for request in self._in_state(State.NEW, State.RECORDED):
+            for request in self._in_state(State.NEW, State.FAILED, State.RECORDED):
                 is_effect = request.state is State.NEW and request.kind in ("run", "child") and not self._cancellation.stops(request)
-                may_begin = is_effect and not journal.has_failed and not journal.interrupted.is_set()
+                may_begin = is_effect and not (journal.has_failed or journal.interrupted.is_set() or self._guesses.errors)
                 if journal.failure or not (may_begin or self._order_of(request) < math.inf):
                     dismissed.append(request)
         if dismissed and not journal.failure and not journal.is_closed:
@@ -205,6 +242,8 @@ class Scheduler:
         """Returns the order of a call's outcome, which is infinite while it has none that the task may receive."""
         if request.cancelled_order:
             return request.cancelled_order
+        if request.state is State.FAILED and request.error:
+            return request.error.order
         if request.state is not State.RECORDED:
             return math.inf
         field = "position" if request.kind == "child" else "finishOrder"
@@ -250,11 +289,11 @@ class Scheduler:
         waiting = (request for request in requests if request.state is State.RECORDED and request.kind != "child")
         return list({name: None for request in waiting for name in request.names if is_pending(self._entries.by_name[name])})
 
-    def _release(self, order: int, request: Request | None) -> None:
+    def _release(self, order: float, request: Request | None) -> None:
         while self._unreplayed and self._unreplayed[-1] <= order:
             self._unreplayed.pop()
         self._received_order = max(self._received_order, order)
-        if order > self._repeated_order:
+        if int(order) > self._repeated_order:
             self.journal.is_repeating = False
         if request is None:
             self._cancellation.release(self._requests)
@@ -263,10 +302,73 @@ class Scheduler:
             self.names.free(request.name)
             self._end(request, self._cancellation.error_for(request))
         else:
-            entries = [self._entries.by_name[name] for name in request.names]
-            self.journal.has_seen_failure |= request.kind != "child" and any(map(has_failed, entries))
-            self.names.note_received(request)
-            self._end(request, entries)
+            self._deliver(request)
+
+    def _deliver(self, request: Request) -> None:
+        error, entries = request.error, [] if request.error else [self._entries.by_name[name] for name in request.names]
+        if not self.journal.is_closed:
+            self._confirm_guesses([request])
+            if error or (request.kind != "child" and any(map(has_failed, entries))):
+                self.journal.has_seen_failure = True
+                self._failures.note_received(request, self._requests)
+            if error:
+                (self._guesses.errors if error.is_guess else self.journal.step_errors).append(error)
+        if error or (request.kind == "run" and details_of(entries[0])):
+            self.names.note_failed_try(request.name)
+        self.names.note_received(request)
+        self._end(request, error.copy if error else entries)
+
+    def _record_errors(self, errors: list[StepError]) -> None:
+        for error in list(errors):
+            self._failures.unrecorded.remove(error)
+            error.is_recorded = True  # Otherwise the attempt fails.
+            details = to_base64(json.dumps({"order": error.order, "python": error.description}).encode())
+            self._session.record(
+                Request("run", error.name, error=error), {"failure": error.failure | {"details": details}, "hadRoom": True}
+            )
+
+    def _settle_errors(self, activity: Activity) -> float | None:
+        """Does what must precede new work after an error. It returns None if there is nothing, and otherwise as _advance does."""
+        self._confirm_guesses(self._requests)
+        new = self._in_state(State.NEW)
+        if doubtful := [request for request in new if self._entries.has_old_entries and self._guesses.applies_to(request)]:
+            if self._expects_calls(activity):
+                return self._recheck_delay()
+            for request in doubtful:
+                request.state = State.RUNNING
+                request.reply(Permit(1, is_guess=True))
+            return math.inf
+        if self._guesses.errors:
+            if self._expects_calls(activity):
+                return self._recheck_delay()
+            if self.journal.is_closed or self._session.recording or self._in_state(State.RUNNING):
+                return math.inf
+            self._refute_guesses(activity)
+            return 0
+        self._record_errors(self._failures.due(new))
+        if self.journal.failure:
+            return 0
+        return math.inf if any(request.error for request in self._session.recording) else None
+
+    def _confirm_guesses(self, requests: Iterable[Request]) -> None:
+        if self._guesses.are_confirmed_by(requests):
+            errors = self._guesses.take()
+            self.journal.step_errors += errors
+            self._record_errors(errors)
+
+    def _refute_guesses(self, activity: Activity) -> None:
+        if doubt := self._guesses.doubt():
+            return self.journal.note_failure(Failure.PERMANENT, doubt)
+        notes = [note_for(error.name) for error in self._guesses.take()]
+        for note in notes:
+            self._session.record(Request("run", note), {"run": {}})
+        self._failures.unrecorded.clear()  # The task has only reacted to the guesses.
+        self._suspend(notes, activity)
+
+    def _expects_calls(self, activity: Activity) -> bool:
+        """Reports whether a branch in ordinary code may still make a call."""
+        is_recent = time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT
+        return is_recent and bool(activity.work or activity.background or activity.may_grow)
 
     def _is_held(self, request: Request) -> bool:
         """Reports whether a call that has no outcome waits for the interruption."""
@@ -276,8 +378,7 @@ class Scheduler:
         """Records the held calls, which are the only ones left, unless a branch may still add one."""
         if self._session.recording or self._may_be_preceded(int(self._cancellation.position)):
             return math.inf
-        is_recent = time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT
-        if is_recent and (activity.work or activity.background or activity.may_grow):
+        if self._expects_calls(activity):
             return self._recheck_delay()
         self._cancellation.is_recording = True
         self._session.record_interruption([self._cancellation.name_of(request) for request in self._requests])
@@ -288,14 +389,20 @@ class Scheduler:
 
     def _begin_work(self, activity: Activity) -> float:
         """Is called when the task has received every outcome that it has asked for."""
+        if (delay := self._settle_errors(activity)) is not None:
+            return delay
         if self._forces_replay and not self._check_determinism():
             return 0
         now, next_retry, has_begun = time.monotonic(), math.inf, False
         room = self._entries.free_entries - len(self._in_state(State.RUNNING)) - len(self._session.recording)
+        room -= len(self._failures.unrecorded)
         if not (unheld := [request for request in self._requests if not self._is_held(request)]):
             return self._interrupt(activity)
+        blockers = self._failures.blockers(unheld)
         for request in unheld:
-            if request.state is State.NEW:
+            if request.is_deferred:
+                self._check_deferral(request, blockers, activity)
+            elif request.state is State.NEW:
                 has_begun |= self._begin(request, has_room=room > 0)
                 room -= 1
             elif self._is_between_tries(request) and self._entries.deadline(request.name) <= now:
@@ -305,6 +412,11 @@ class Scheduler:
             if self.journal.failure:
                 return 0
         return 0 if has_begun and self._pending_names(self._requests) else min(next_retry - now, self._wait(activity))
+
+    def _check_deferral(self, request: Request, blockers: list[Request], activity: Activity) -> None:
+        if activity.blocks_loop and request.thread in self._loop_threads() and any(other.thread is None for other in blockers):
+            problem = f"must wait for {blockers[0].name!r}, but blocks its event loop; await the call that ends in _async instead"
+            self.journal.note_failure(Failure.PERMANENT, f"the durable step {request.name!r} {problem}")
 
     def _begin(self, request: Request, *, has_room: bool) -> bool:
         """Records a new sleep, wait or child, or lets a function run if its outcome can be recorded."""
@@ -342,7 +454,8 @@ class Scheduler:
             self._linger.reset()
             self._session.poll(pending, _LONG_POLL)
             return delay
-        if not activity.blocks_loop and (remaining := self._linger.remaining(min(map(self._earliest_end, pending)))):
+        may_linger = not activity.blocks_loop and not self._entries.must_suspend
+        if may_linger and (remaining := self._linger.remaining(min(map(self._earliest_end, pending)))):
             self._session.poll(pending, min(remaining, _LONG_POLL))
             return remaining + _POLL_MARGIN
         self._suspend(pending, activity)
@@ -374,12 +487,15 @@ class Scheduler:
             self.journal.note_failure(
                 Failure.PERMANENT,
                 f"the task is not deterministic: its replay {f'called {instead}' if instead else 'went on'} without reaching the recorded "
-                f"step {skipped[0]!r}; move clocks, random values and queries into run, and give a policy to a step whose error is caught",
+                f"step {skipped[0]!r}; move clocks, random values and queries into run",
             )
         return not skipped
 
     def _suspend(self, names: list[str], activity: Activity) -> None:
         """Ends every call. Only a thread that has made no durable call yet may still make some, because it was invisible until now."""
+        unnoticed = self._failures.unnoticed(activity)
+        if self._failures.unrecorded and not unnoticed:
+            return self._record_errors(self._failures.unrecorded)
         if activity.background:
             self._warn_of_work("is suspended", activity)
         requests = list(self._requests)
@@ -388,7 +504,8 @@ class Scheduler:
         awaits = list(self._awaits)
         if len(awaits) > _MAX_AWAITS:  # Those that are left out are noticed at the next resumption.
             awaits = sorted(awaits, key=self._urgency)[:_MAX_AWAITS]
-        self.journal.suspend({"awaits": awaits, "awaitsAll": needs_all, "receivedOrder": self._received_order})
+        snoozed = {"awaits": awaits, "awaitsAll": needs_all, "receivedOrder": int(self._received_order)}
+        self.journal.suspend(snoozed, unnoticed.copy if unnoticed else None)
         self._suspended_threads = {None, self.journal.threads.root, *self.journal.threads.known}
         self.journal.unwind()
         for request in requests:

@@ -67,7 +67,10 @@ class Session:
 
         async def poll() -> None:
             began = time.monotonic()
-            entries, status = await self._store.poll(names, wait, knows_cancellation=self.entries.cancellation is not None)
+            known = {"knowsCancellation": self.entries.cancellation is not None}
+            if self._store.takes_hints:
+                known["watchesMustSuspend"] = not self.entries.must_suspend
+            entries, status = await self._store.poll(names, wait, known)
             self.entries.update(entries, status, names)
             self.unchecked.difference_update(names)
             if not entries and "cancellation" not in status and time.monotonic() - began < wait / 2:  # as from a node that shuts down

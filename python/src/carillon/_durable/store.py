@@ -16,6 +16,8 @@ from .._wire import Message, batches, duration, parse_duration
 from ..errors import CarillonError
 
 _LEVEL = 5
+_HINT_LEVEL = 6
+"""Servers below it refuse the fields that version 0.6.0 has added."""
 _MAX_BATCH_BYTES = 3 << 20
 _MAX_IN_FLIGHT = 4
 _STOP_INTERVAL = 3.0
@@ -36,7 +38,7 @@ class Store:
     Its methods return the API's JournalEntry and JournalStatus.
     """
 
-    has_server = False
+    has_server = takes_hints = False
     lease_end = math.inf
     """Until when the lease is certain to last, by time.monotonic."""
 
@@ -60,7 +62,8 @@ class Store:
                 entry |= {"state": "JOURNAL_STATE_PENDING", "finishOrder": 0}
         return entry, {"lastOrder": self._order, "freeEntries": math.inf, "freeBytes": math.inf}
 
-    async def poll(self, names: list[str], wait: float, *, knows_cancellation: bool) -> tuple[list[Message], Message]:
+    async def poll(self, names: list[str], wait: float, known: Message) -> tuple[list[Message], Message]:
+        """known has the fields of the request that say which changes of the status end the wait."""
         return [], {}
 
     async def renew(self) -> None:
@@ -111,6 +114,7 @@ class ServerStore(Store):
         self._batcher = batcher
         self._id, self._token = lease["executionId"], lease["leaseToken"]
         self._level, self._has_journal = lease.get("level", 0), lease.get("hasJournal")
+        self.takes_hints = self._level >= _HINT_LEVEL
         self._length = parse_duration(lease.get("leaseLength", "1s"))
         self._heartbeat = heartbeat
         self.lease_end = lease["confirmAfter"]
@@ -130,13 +134,17 @@ class ServerStore(Store):
         return entries, status
 
     async def record(self, item: Message) -> tuple[Message, Message]:
+        if self.takes_hints:
+            item = {"recordsFailures": True, **item}
+        elif "details" in item.get("failure", ()):
+            raise OldServer(f"to catch the error of the durable step {item['name']!r}, upgrade all nodes to version 0.6.0 or later")
         result = await self._persist(lambda: self._batcher.record({"executionId": self._id, "leaseToken": self._token, **item}))
         if result.get("leaseLost"):
             raise self._lost()
         return {**result["entry"], **({} if result.get("duplicate") else item.get("run", {}))}, result["status"]
 
-    async def poll(self, names: list[str], wait: float, *, knows_cancellation: bool) -> tuple[list[Message], Message]:
-        request = {"names": names, "wait": duration("wait", wait), "knowsCancellation": knows_cancellation}
+    async def poll(self, names: list[str], wait: float, known: Message) -> tuple[list[Message], Message]:
+        request = {"names": names, "wait": duration("wait", wait), **known}
         response = await self._read("AwaitJournal", request)
         return response.get("entries", []), response["status"]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 import traceback
 from collections.abc import Collection
@@ -56,6 +57,18 @@ class Threads:
                 activity.is_deciding |= is_racing
                 place = f"{stack[0].f_code.co_filename}:{stack[0].f_lineno}"
                 (activity.work if thread == self.root else activity.background).append(place)
+
+
+def current_branch() -> object:
+    """Identifies the calling thread's work. A pool's thread may go on to unrelated work, so there it is the future."""
+    pooled = (frame for frame in _stack(sys._getframe()) if _is_in([frame], "concurrent.futures.thread", "run"))
+    return next(
+        (frame.f_locals["self"].future for frame in pooled if hasattr(frame.f_locals["self"], "future")), threading.current_thread()
+    )
+
+
+def stacks_of(*threads: int | None) -> list[FrameType]:
+    return [frame for thread, innermost in sys._current_frames().items() if thread in threads for frame in _stack(innermost)]
 
 
 def _stack(innermost: FrameType) -> list[FrameType]:

@@ -47,6 +47,19 @@ def blocker(task: asyncio.Future[Any]) -> asyncio.Future[Any] | None:
     return None if future is None or future.done() else future
 
 
+def error_of(future: asyncio.Future[Any]) -> BaseException | None:
+    """Returns the error with which a future has ended. Future.exception would mark it as read."""
+    return getattr(future, "_exception", None)
+
+
+def is_unread_failure(future: asyncio.Future[Any]) -> bool:
+    return bool(getattr(future, "_log_traceback", False))
+
+
+def frames(coroutine: object) -> list[types.FrameType]:
+    return [frame for _, frame in _chain(coroutine)]
+
+
 def describe(coroutine: object, future: asyncio.Future[Any] | None) -> Wait:
     wait = Wait(future)
     if isinstance(future, asyncio.Task):

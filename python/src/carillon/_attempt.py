@@ -20,7 +20,20 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
-from . import _background, _django_connections, _gevent, _middleware, _sentry, _signals, _sources, _tracing, _values, _waiting
+from . import (
+    _background,
+    _databases,
+    _django_connections,
+    _gevent,
+    _middleware,
+    _sentry,
+    _signals,
+    _sources,
+    _thread_context,
+    _tracing,
+    _values,
+    _waiting,
+)
 from ._abandonable import Abandonable
 from ._databases.bridge import run_inline
 from ._durable.calls import ChildFailed
@@ -136,11 +149,13 @@ class Attempt:
         self._thread_id: int | None = None  # Set while the task's own code runs in the thread.
 
     def start(self, context: contextvars.Context, run_in_thread: Callable[[Callable[[], None]], None]) -> None:
+        context.run(_thread_context.begin_attempt)
         context.run(running.set, self.execution)
         context.run(active.set, self)
         context.run(_waiting.observer.set, self._waiting_for_result)
         context.run(_tracing.continue_trace, self.execution.headers)
         context.run(_sentry.begin_attempt, self.sentry_tags)
+        context.run(_databases.begin_attempt)
         _django_connections.check_shared_thread_at_next_use()  # A plain task can reach it too, through asyncio.run.
         if self._task and inspect.iscoroutinefunction(self._task.function):
             self._coroutine = Abandonable(self._run_async())

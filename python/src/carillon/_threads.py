@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import os
 import queue
 import sys
@@ -63,7 +64,7 @@ class Executor(ThreadPoolExecutor):
             finally:
                 threads.discard(threading.get_ident())
 
-        call = super().submit(run)
+        call = super().submit(contextvars.copy_context().run, run)  # Unlike to_thread, run_in_executor passes no context on.
         if attempt:
             attempt.thread_calls.add(call)
             call.add_done_callback(attempt.thread_calls.discard)

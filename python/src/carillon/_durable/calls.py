@@ -19,6 +19,7 @@ from typing import Any, Generic, Protocol, TypeVar, cast, get_args, get_origin
 
 from .. import _background, _django_connections, _hints, _round_trip, _values
 from .._abandonable import Abandonable
+from .._databases import step_writes
 from .._databases.bridge import run_inline
 from .._outcomes import Interrupted, Snooze
 from .._results import result_of
@@ -266,7 +267,8 @@ class Call:
         began = time.monotonic()
         token = _enclosing.set(FunctionCall(self._journal, name))
         try:
-            value = await self._invoke(function, policy.timeout if policy else None)
+            with step_writes.watching() as writes:
+                value = await self._invoke(function, policy.timeout if policy else None)
         except BaseException as error:
             if isinstance(error, Snooze):
                 self._journal.snooze = error
@@ -281,6 +283,8 @@ class Call:
         finally:
             with contextlib.suppress(ValueError):  # An abandoned coroutine is closed in another context.
                 _enclosing.reset(token)
+        if self._scheduler.has_server and (problem := step_writes.problem(writes)):
+            self._journal.fail(Failure.PERMANENT, f"the durable step {name!r} {problem}")
         run: Message = {"runTime": duration("time", time.monotonic() - began), "result": self._encode(value, hint)}
         return {"run": run | {"policy": policy.message} if policy else run}
 

@@ -170,7 +170,7 @@ def test_a_client_follows_the_leader(make_app, proxy, server, cleanup):
 
 def test_a_warning_is_logged_once(app, caplog, queue):
     for _ in range(2):
-        app.job("a").schedule(queue, cron="0 0 */2 * MON")
+        app.job("a").schedule(queue, cron="0 0 13 * FRI")
     assert caplog.text.count("server warning cron_dialect") == 1
 
 

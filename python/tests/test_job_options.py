@@ -8,8 +8,8 @@ from carillon import BatchError, CarillonError, Retry
 from carillon.options import revision_needed
 
 SOON = datetime.now(timezone.utc) + timedelta(days=1)
-OTHER_PAYLOADS = {"payloadText", "payloadJson", "payloadRef"}
-"""A task's payload is always its arguments."""
+WITHOUT_OPTION = {"payloadText", "payloadJson", "payloadRef", "startPaused"}
+"""A task's payload is always its arguments, and startPaused is for importing jobs."""
 
 
 def proto_fields(message, path=()):
@@ -18,7 +18,7 @@ def proto_fields(message, path=()):
     body = re.search(rf"^message {re.escape(message)} {{(.*?)^}}", source, re.DOTALL | re.MULTILINE)
     for kind, name, options in re.findall(r"(\S+) (\w+) = \d+([^;]*);", re.sub("//.*", "", body[1]) if body else ""):
         field = (*path, re.sub("_(.)", lambda match: match[1].upper(), name))
-        if field[-1] not in OTHER_PAYLOADS:
+        if field[-1] not in WITHOUT_OPTION:
             yield field, int(since[1]) if (since := re.search(r"revision\D+(\d+)", options)) else 1
             yield from proto_fields(kind, field)
 
@@ -58,6 +58,16 @@ def test_no_field_is_sent_to_a_server_that_would_ignore_it():
         for name in reversed(path):
             spec = {name: [spec] if name == "steps" else spec}
         assert revision_needed(spec)[0] >= revision, path
+
+
+def test_a_retry_option_keeps_the_settings_that_it_does_not_name(make_app, proxy):
+    task = make_app(proxy.address).task(retry=Retry(max_attempts=1, jitter=0.5))(lambda: None)
+    task.options(retry=Retry(first_delay=30, jitter=0)).enqueue()
+    task.options(retry=None).enqueue()
+    changed, removed = (body["job"] for body in proxy.bodies("CreateJob"))
+    assert changed["retry"].keys() == {"maxAttempts", "firstDelay", "jitterThousandths"}
+    assert (changed["retry"]["maxAttempts"], changed["retry"]["jitterThousandths"]) == (1, 0)
+    assert "retry" not in removed
 
 
 def test_no_job_is_created_after_create_before(app):

@@ -16,7 +16,7 @@ import { decodeResultKey, endedKey, willWaitKey } from "./keys.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
-import { makeStep, type StepOptions, type TypedStep } from "./step.js";
+import { makeStep, mergeRetry, type StepOptions, type TypedStep } from "./step.js";
 import { createWithWait, type WaitOptions } from "./wait.js";
 
 type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
@@ -126,6 +126,7 @@ export class Kind<Args = void, Result = void> {
       ...fields,
       payload: this.#encode(args),
       contentType: "application/json",
+      retry: mergeRetry(this.#defaults.retry, options.retry),
       labels: { ...this.#defaults.labels, ...options.labels },
       headers: { ...this.#defaults.headers, ...options.headers, ...routing },
       uniqueKey: fields.uniqueKey && `${this.name}:${fields.uniqueKey}`,

@@ -27,6 +27,18 @@ export interface StepOptions<Args> extends StepDefaults, Pick<StepInit, "name" |
 
 const nameOf = (step: Step | string) => (typeof step === "string" ? step : step.name);
 
+/** Returns the default retry policy with the settings that `given` has. As in the API, 0 means unset, except for the jitter. */
+export function mergeRetry(defaults: StepInit["retry"], given: StepInit["retry"]): StepInit["retry"] {
+  if (!defaults || !given) {
+    return given ?? defaults;
+  }
+  const settings = (policy: object): [string, unknown][] =>
+    Object.entries(policy).filter(
+      ([name, value]) => name !== "$typeName" && value !== undefined && (value !== 0 || name === "jitterThousandths"),
+    );
+  return Object.fromEntries([...settings(defaults), ...settings(given)]);
+}
+
 /** Returns a step that runs a kind. The payload is the encoded `args`, if any. */
 export function makeStep<Args>(kind: string, defaults: StepDefaults, options: StepOptions<Args>, payload: Uint8Array | undefined): Step {
   const sources: Step | string | readonly (Step | string)[] = options.payloadFrom ?? [];
@@ -44,7 +56,7 @@ export function makeStep<Args>(kind: string, defaults: StepDefaults, options: St
     headers: { ...defaults.headers, ...options.headers, [handlerHeader]: kind },
     queue: options.queue ?? defaults.queue,
     priority: options.priority ?? defaults.priority,
-    retry: options.retry ?? defaults.retry,
+    retry: mergeRetry(defaults.retry, options.retry),
     atMostOnce: options.atMostOnce ?? defaults.atMostOnce,
     lease: options.lease ?? defaults.lease,
     attemptTimeout: options.attemptTimeout ?? defaults.attemptTimeout,

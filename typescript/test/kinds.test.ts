@@ -78,6 +78,14 @@ test("after createBefore, a repeated call gets its receipt but no job is created
   await assert.rejects(enqueue("too-late"), { code: Code.FailedPrecondition });
 });
 
+test("a retry option keeps the kind's other retry settings", () => {
+  const kind = new Kind("once", { retry: { maxAttempts: 1, jitterThousandths: 500 } });
+  const retry = { maxLost: 2, jitterThousandths: 0 };
+  for (const merged of [kind.job(undefined, { retry }).retry, kind.step({ retry }).retry]) {
+    assert.deepEqual([merged?.maxAttempts, merged?.maxLost, merged?.jitterThousandths], [1, 2, 0]);
+  }
+});
+
 test("a kind without a retry policy follows its queue's", async (t) => {
   await client.queues.createQueue({ queue: { name: "twice", retry: { maxAttempts: 2 } } });
   const job = await new Kind("unknown", { queue: "twice" }).enqueue(client);

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Literal, TypedDict, get_args, get_type_hints
 
@@ -15,7 +15,10 @@ SequenceOnFailure = Literal["block", "continue"]
 
 @dataclass(frozen=True, kw_only=True)
 class Retry:
-    """A retry policy with exponential backoff. Durations are seconds or timedeltas. Unset fields have the server's defaults."""
+    """A retry policy with exponential backoff. Durations are seconds or timedeltas.
+
+    An unset field keeps the value from the task, the app, the queue or the server, in that order.
+    """
 
     max_attempts: int | None = None
     """The number of attempts, including the first."""
@@ -120,13 +123,15 @@ _CRON_ONLY = ("zone", "gap", "repeat", "dialect", "exclude_dates", "exclude_week
 
 
 def merge_options(base: Options, overrides: Options) -> Options:
-    """Returns base with overrides applied. Labels and headers are combined."""
+    """Returns base with overrides applied. Labels, headers and retry settings are combined."""
     reject_unknown(overrides, Options)
     merged: Options = {**base, **overrides}
     if labels := overrides.get("labels"):
         merged["labels"] = {**(base.get("labels") or {}), **labels}
     if headers := overrides.get("headers"):
         merged["headers"] = {**(base.get("headers") or {}), **headers}
+    if isinstance(retry := overrides.get("retry"), Retry) and isinstance(default := base.get("retry"), Retry):
+        merged["retry"] = replace(default, **{name: value for name, value in vars(retry).items() if value is not None})
     if "at" in overrides and "delay" not in overrides:
         merged.pop("delay", None)
     if "delay" in overrides and "at" not in overrides:

@@ -194,19 +194,17 @@ func TestFlagsAreReadAsPeopleMeanThem(t *testing.T) {
 	if spec.GetSchedule().GetEvery().GetMaxRuns() != 10 || spec.GetPriority() != 8 || fmt.Sprint(spec.GetHeaders()) != "map[Name:value= Plain:text k:v:w]" {
 		t.Errorf("the job is %v", spec)
 	}
-	s.expect("", "jobs create --header ns:key=value", exit.OK, "put a space after it")
+	s.expect("", "jobs create --header ns:key=value", exit.Usage, "put a space after it")
 	s.expect("", "jobs create --payload-json {a}", exit.Usage, "--payload-json is not valid JSON")
 	s.expect("", "jobs create --payload-json 1 --payload 2", exit.Usage, "cannot be used together")
 	s.expect("", "jobs create --at +1M", exit.Usage, "minutes or months")
 	s.expect("", "jobs update a --cron-dialect quartz", exit.Usage, "requires --cron")
 }
 
-func TestALabelThatLooksLikeAListWarns(t *testing.T) {
+func TestALabelThatLooksLikeAListIsRefused(t *testing.T) {
 	s := startReal(t)
-	s.expect("", "jobs create --id a --label a=b,c=d", exit.OK, "Warning: --label is read as one label")
-	s.expect("", "jobs list --label a=b,c=d", exit.OK, "repeat --label")
-	if got := s.storedSpec("a").GetLabels()["a"]; got != "b,c=d" {
-		t.Errorf("the label is %q", got)
+	for _, command := range []string{"jobs create", "jobs list", "pause create"} {
+		s.expect("", command+" --label a=b,c=d", exit.Usage, "once for each label")
 	}
 	if got := s.expect("", "jobs create --label a=b,c", exit.OK); strings.Contains(got, "Warning") {
 		t.Errorf("a value with a comma warns: %s", got)
@@ -267,12 +265,10 @@ func TestUnreadableFilesNameTheCause(t *testing.T) {
 	}
 }
 
-func TestApplyRunsAJobWithoutAScheduleOnce(t *testing.T) {
+func TestApplyRefusesAJobThatWouldRunAgainAfterItsRetention(t *testing.T) {
 	s := startReal(t)
-	s.expect("id: once\n", "apply -f - --dry-run", exit.OK, "Warning: once: a job without a schedule")
-	s.expect("id: once\n", "apply -f -", exit.OK, "1 created", "Warning: once: a job without a schedule")
-	s.Advance(time.Minute)
-	s.expect("id: once\n", "apply -f -", exit.OK, "1 unchanged")
-	s.must("jobs", "create", "--id", "hourly", "--every", "1h")
-	s.expect("id: hourly\n", "apply -f -", exit.Usage, "is a recurring job")
+	for _, file := range []string{"id: once\n", "{id: once, sequenceKey: k}"} {
+		s.expect(file, "apply -f -", exit.Usage, "nothing was changed", "has no schedule", "jobs import")
+	}
+	s.expect("", "jobs get once", exit.NotFound)
 }

@@ -2,7 +2,9 @@ package cli
 
 import (
 	"regexp"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 )
@@ -21,6 +23,32 @@ func TestImportingAnExportIntoItsOwnServerChangesNothing(t *testing.T) {
 	}
 }
 
+func TestAPausedJobIsPausedWhenItIsCreatedFromItsExport(t *testing.T) {
+	from := startReal(t)
+	from.must(words("jobs create --id due --queue q")...)
+	from.must(words("jobs create --id often --queue q --every 1m")...)
+	from.must(words("jobs create --id brief --queue other --every 1m")...)
+	from.must(words("jobs pause due")...)
+	from.must(words("jobs pause often --reason audit --resume none")...)
+	from.must(words("jobs pause brief --until 1h")...)
+	export := from.must("jobs", "export")
+	from.expect(export, "apply -f -", exit.OK, "3 unchanged")
+	for _, command := range []string{"jobs import -", "apply -f -"} {
+		to := startReal(t)
+		to.Advance(2 * time.Hour)
+		to.expect(export, command, exit.OK)
+		to.expect(export, command, exit.OK)
+		to.Advance(5 * time.Minute)
+		to.expectLines("jobs get often", "state paused", "pause reason audit")
+		to.expectLines("jobs get brief", "state active")
+		if out := to.must(words("executions list --queue q --state ready -o json")...); strings.Contains(out, "jobId") {
+			t.Errorf("after %s, paused jobs are ready: %s", command, out)
+		}
+	}
+	from.expect("{id: a, schedule: {every: 1h}, pause: {reason: r}}", "apply -f -", exit.Usage, "needs startPaused")
+	from.expect("{id: a, schedule: {every: 1h}, pause: true}", "apply -f -", exit.Usage, "write startPaused")
+}
+
 func TestImportNeverIgnoresTheTenantFlagSilently(t *testing.T) {
 	s := startReal(t)
 	_, errs, _ := s.run("id: a\ntenant: live\n", "jobs", "import", "--tenant", "staging", "-")
@@ -29,7 +57,7 @@ func TestImportNeverIgnoresTheTenantFlagSilently(t *testing.T) {
 		t.Errorf("the job was imported: exit %d", code)
 	}
 	_, errs, code := s.run(`{"id":"b","tenant":"live"}`, "jobs", "import", "--tenant", "staging", "-")
-	if requireParts(t, errs, "Warning: ", `"live"`); code != exit.OK {
+	if requireParts(t, errs, `tenant is "live", but --tenant is "staging"`); code != exit.Failed {
 		t.Errorf("JSON Lines: exit %d", code)
 	}
 }

@@ -43,7 +43,9 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 		{"--attempt-timeout 1m --strict-overlap", func() { want.AttemptTimeout, want.StrictOverlap = minute, true }},
 		{"--strict-overlap=false", func() { want.StrictOverlap = false }},
 		{"--payload-json [1]", func() { want.Payload = []byte("[1]") }},
+		{"--label d=3", func() { want.Labels["d"] = "3" }},
 		{"--clear labels.a-b", func() { delete(want.Labels, "a-b") }},
+		{"--clear labels --label e=4", func() { want.Labels = map[string]string{"e": "4"} }},
 	} {
 		if _, errs, code := s.run("", strings.Fields("jobs update j "+step.flags)...); code != exit.OK || errs != "" {
 			t.Fatalf("%s: exit %d\n%s", step.flags, code, errs)
@@ -52,6 +54,19 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 			t.Fatalf("%s: got %v, want %v", step.flags, get(), want)
 		}
 	}
+}
+
+func TestAnEndDateIncludesItsDayAndOutlastsAChangeOfKind(t *testing.T) {
+	s := startReal(t)
+	s.must(words("jobs create --id j --cron @daily --zone UTC --start 2090-12-15 --end 2090-12-17")...)
+	s.expect("", "jobs get j -o json", exit.OK, `"end": "2090-12-17T23:59:59.999Z"`)
+	s.expect("", "jobs update j --every 1h -o json", exit.OK, `"end": "2090-12-17T23:59:59.999Z"`)
+	s.expect("", "jobs update j --end 2090-12-18[Asia/Tokyo] -o json", exit.OK, `"end": "2090-12-18T14:59:59.999Z"`)
+}
+
+func TestCronOnAClusterNeedsASource(t *testing.T) {
+	s := startReal(t)
+	s.expect("@daily true\n", "cron --addr "+s.Addr+" --zone UTC -", exit.Usage, "--source NAME is required")
 }
 
 func TestClearingAnUnknownFieldSuggestsTheNestedPathsThatEndWithIt(t *testing.T) {

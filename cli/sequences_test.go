@@ -40,9 +40,9 @@ func (s realServer) expectCountdown(n int) {
 func TestAJobInASequenceNamesWhatBlocksIt(t *testing.T) {
 	s := startReal(t)
 	s.prints("", "jobs create --id first --sequence-key a --sequence-on-failure continue", exit.OK, `\{a\}first`)
-	s.prints("{id: second, sequenceKey: a}", "apply -f -", exit.OK, `created \{a\}second`)
+	s.prints("id: second\nsequenceKey: a", "jobs import -", exit.OK, `created +1`)
 	s.Advance(time.Second)
-	s.prints("{id: second, sequenceKey: a}", "apply -f -", exit.OK, "1 unchanged")
+	s.prints("id: second\nsequenceKey: a", "jobs import -", exit.OK, `existing +1`)
 	s.prints("", "jobs get {a}first", exit.OK, `sequence key +a\nsequence on failure +continue\n`)
 	s.prints("", "executions list --state blocked", exit.OK, `second.* blocked by \{a\}first`)
 	s.prints("", "jobs wait {a}second --wait-timeout 0s", exit.NotFinished, `it is blocked by \{a\}first`)

@@ -21,17 +21,17 @@ func dialectOf(text string) Dialect {
 }
 
 // checkStandard parses an expression in Carillon's syntax. If it looks like another
-// dialect and means something else there, the warning or the error shows that reading.
-func checkStandard(text string) (warning string, err error) {
+// dialect and means something else there, the ambiguity or the error shows that reading.
+func checkStandard(text string) (ambiguity string, err error) {
 	p, err := Parse(text)
 	d := dialectOf(text)
 	if d == DialectUnspecified {
 		if err == nil && hasVixieDayRule(text) && !p.days.anyDay && !p.days.anyWeekday {
-			warning = fmt.Sprintf("cron pattern %.80q fires on days that match either the day of month or the day of week. In Vixie cron "+
+			ambiguity = fmt.Sprintf("cron pattern %.80q fires on days that match either the day of month or the day of week. In Vixie cron "+
 				"a day must match both, because one of the fields begins with *. For that reading, write * as the day of week and exclude "+
 				"the other weekdays; to keep this one, set %s to standard", text, dialectOption)
 		}
-		return warning, err
+		return ambiguity, err
 	}
 	foreign, foreignErr := fromDialect(text, d)
 	switch {
@@ -45,10 +45,10 @@ func checkStandard(text string) (warning string, err error) {
 		return "", err
 	}
 	if ours := Readable(p.String()); ours != foreign {
-		warning = fmt.Sprintf("cron pattern %.80q is read as %.80q, but in Quartz, where Sunday is 1, it means %.80q. "+
+		ambiguity = fmt.Sprintf("cron pattern %.80q means %.80q in standard cron, but in Quartz, where Sunday is 1, it means %.80q. "+
 			"Write the days by name, or set %s to quartz or standard", text, ours, foreign, dialectOption)
 	}
-	return warning, nil
+	return ambiguity, nil
 }
 
 // hasVixieDayRule reports whether text has five fields, neither day field is *, and one

@@ -14,7 +14,7 @@ type Dialect uint8
 
 const (
 	// DialectUnspecified is Carillon's syntax. An expression that means something else
-	// in another scheduler gets a warning.
+	// in another scheduler is reported as ambiguous.
 	DialectUnspecified Dialect = iota
 	// DialectStandard is Carillon's syntax, without warnings.
 	DialectStandard
@@ -45,9 +45,12 @@ type Translation struct {
 	Interval time.Duration
 	// Zone is the time zone of a CRON_TZ= or TZ= prefix, or empty. It is not checked.
 	Zone string
-	// Warning shows both readings of an expression whose meaning depends on the
-	// dialect, if that is DialectUnspecified. Except with DialectStandard, it also explains
-	// an expression that restricts both the day of month and the day of week.
+	// Ambiguity shows both readings of an expression whose meaning depends on the
+	// dialect, if that is DialectUnspecified. Line is then the reading in Carillon's syntax,
+	// which callers use only to recognize a schedule that is already stored.
+	Ambiguity string
+	// Warning explains an expression that restricts both the day of month and the day of
+	// week, except with DialectStandard.
 	Warning string
 }
 
@@ -102,6 +105,9 @@ var (
 	everyMacro = regexp.MustCompile(`^(?i)@every(\s+|$)`)
 )
 
+// NamesZone reports whether an expression begins with its own time zone.
+func NamesZone(text string) bool { return zonePrefix.MatchString(strings.TrimSpace(text)) }
+
 func translate(text string, d Dialect) (t Translation, err error) {
 	body := strings.TrimSpace(text)
 	if m := zonePrefix.FindStringSubmatch(body); m != nil {
@@ -125,11 +131,11 @@ func translate(text string, d Dialect) (t Translation, err error) {
 		t.Line, err = fromDialect(ShortenNames(body), d)
 	default:
 		t.Line = ShortenNames(body)
-		if t.Warning, err = checkStandard(t.Line); d != DialectUnspecified {
-			t.Warning = ""
+		if t.Ambiguity, err = checkStandard(t.Line); d != DialectUnspecified {
+			t.Ambiguity = ""
 		}
 	}
-	if err == nil && t.Warning == "" && d != DialectStandard {
+	if err == nil && t.Ambiguity == "" && d != DialectStandard {
 		t.Warning = eitherDayWarning(t.Line)
 	}
 	return t, err

@@ -47,7 +47,7 @@ func TestTranslate(t *testing.T) {
 	}
 }
 
-func TestAnAmbiguousExpressionGetsAWarningWithBothReadings(t *testing.T) {
+func TestAnAmbiguousExpressionIsReportedWithBothReadings(t *testing.T) {
 	for text, says := range map[string][]string{
 		"0 15 10 ? * 2-6":     {`"15 10 * * TUE-SAT"`, `"15 10 * * MON-FRI"`, "Quartz"},
 		"0 15 10 ? * 6L 2030": {"SATL", "FRIL"},
@@ -58,8 +58,8 @@ func TestAnAmbiguousExpressionGetsAWarningWithBothReadings(t *testing.T) {
 			t.Errorf("%q: %+v, %v", text, got, err)
 		}
 		for _, part := range says {
-			if !strings.Contains(got.Warning, part) {
-				t.Errorf("%q: the warning %q lacks %q", text, got.Warning, part)
+			if !strings.Contains(got.Ambiguity, part) {
+				t.Errorf("%q: the ambiguity %q lacks %q", text, got.Ambiguity, part)
 			}
 		}
 	}
@@ -132,7 +132,7 @@ func TestTranslateLeavesValidPatternsUnchanged(t *testing.T) {
 			return
 		}
 		got, err := Translate(text, DialectUnspecified)
-		if got.Warning = ""; err != nil || got != (Translation{Line: text}) {
+		if got.Warning, got.Ambiguity = "", ""; err != nil || got != (Translation{Line: text}) {
 			t.Fatalf("%q: %+v, %v", text, got, err)
 		}
 	})

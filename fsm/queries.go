@@ -170,6 +170,11 @@ func RecordedUpdate(r Reader, tenant, jobID, key string, hash []byte) *storagev1
 	return query.RecordedUpdate(r, tenant, jobID, key, hash)
 }
 
+// TriggerRunsTwice reports whether a trigger is new, and its job is a one-shot job that has yet to fire.
+func TriggerRunsTwice(r Reader, tenant, jobID, discriminator string) bool {
+	return query.TriggerRunsTwice(r, tenant, jobID, discriminator)
+}
+
 // LastRun returns the most recent scheduled execution of a job, in any state. view
 // must come from GetJob. It returns nil if the job has never run, or if the execution
 // is no longer retained, in which case removed is true. It costs one execution lookup,

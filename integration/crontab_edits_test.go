@@ -64,7 +64,7 @@ func TestCronRunsTheFilesOfADirectoryIndependently(t *testing.T) {
 	if check(0, "tabs/b:1: @daily (Asia/Tokyo)"); len(s.cronJobs()) > 0 {
 		t.Error("--check has created jobs")
 	}
-	cron := s.startCron(s.cronCommand("--addr", s.addr, dir))
+	cron := s.startCron(s.cronCommand("--addr", s.addr, "--source", "dir", dir))
 	cron.prints("created=4")
 	s.pauseLine("echo b$V")
 
@@ -81,7 +81,7 @@ func TestCronRunsTheFilesOfADirectoryIndependently(t *testing.T) {
 	}
 
 	cron.stopsCleanly()
-	cron = s.startCron(s.cronCommand("--addr", s.addr, dir))
+	cron = s.startCron(s.cronCommand("--addr", s.addr, "--source", "dir", dir))
 	if job := s.cronJobs()["echo a$V"]; !strings.Contains(job.GetPauseReason(), "was refused") {
 		t.Errorf("after a start with a broken file, its job is %v", job)
 	}

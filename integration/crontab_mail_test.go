@@ -66,7 +66,7 @@ func TestCronMailsTheRefusalOfADirectorysFileToItsLastMailto(t *testing.T) {
 		t.Fatal(err)
 	}
 	start := func() *programWorker {
-		return s.startCron(s.cronCommand("--addr", s.addr, "--smtp-addr", smtpAddr, dir))
+		return s.startCron(s.cronCommand("--addr", s.addr, "--source", "dir", "--smtp-addr", smtpAddr, dir))
 	}
 	expect := func(position string) {
 		t.Helper()

@@ -93,9 +93,12 @@ func (s *cronSite) startCron(cmd *exec.Cmd) *programWorker {
 // signInLink matches the link that an embedded server logs. Its group is the owner's token.
 var signInLink = regexp.MustCompile(`http://\S+/console/sign-in\?owner=(\w+)`)
 
-// host runs a crontab on the site's server.
+// host runs a crontab on the site's server. The source is named after the file, unless the flags name one.
 func (s *cronSite) host(file, text string, flags ...string) *programWorker {
 	s.t.Helper()
+	if !slices.Contains(flags, "--source") {
+		flags = append(flags, "--source", file)
+	}
 	return s.startCron(s.cronCommand(append(flags, "--addr", s.addr, s.save(file, text))...))
 }
 
@@ -216,7 +219,7 @@ func TestCronKeepsCronsRules(t *testing.T) {
 	}
 
 	const inherit = `echo "$INHERITED|$CARILLON_SECRET" >OUT/kept`
-	cmd := s.cronCommand("--addr", s.addr, "--keep-env", "-")
+	cmd := s.cronCommand("--addr", s.addr, "--source", "stdin", "--keep-env", "-")
 	cmd.Env, cmd.Stdin = append(cmd.Env, "CARILLON_SECRET=x"), strings.NewReader("@daily "+strings.ReplaceAll(inherit, "OUT", s.out))
 	s.startCron(cmd)
 	if s.finished(s.startLine(inherit)); s.content("kept") != "yes|\n" {

@@ -25,6 +25,7 @@ func TestDrainThroughTheBinary(t *testing.T) {
 	call(t, s.jobs().CreateJob, create("now", 0))
 	call(t, s.jobs().CreateJob, create("soon", 2*time.Second))
 	call(t, s.jobs().CreateJob, create("later", time.Hour))
+	s.cli("jobs", "put", "hourly", "--queue", "old", "--every", "1h")
 	if out := s.cli("queues", "drain", "old"); !strings.Contains(strings.Join(strings.Fields(out), " "), "draining yes") {
 		t.Fatal(out)
 	}
@@ -34,7 +35,7 @@ func TestDrainThroughTheBinary(t *testing.T) {
 	}{
 		{"create", []string{"jobs", "create", "--id", "new", "--queue", "old", "--in", "0s"}},
 		{"put", []string{"jobs", "put", "put", "--queue", "old", "--in", "1h"}},
-		{"trigger", []string{"jobs", "trigger", "later"}},
+		{"trigger", []string{"jobs", "trigger", "hourly"}},
 	}
 	for _, r := range refused {
 		if out := fails(t, 6, append(r.args, "--addr", s.addr)...); !strings.Contains(out, `"old" is draining and accepts no new work`) {
@@ -42,6 +43,7 @@ func TestDrainThroughTheBinary(t *testing.T) {
 		}
 	}
 	call(t, s.jobs().DeleteJob, &carillonv1.DeleteJobRequest{Id: "later"})
+	call(t, s.jobs().DeleteJob, &carillonv1.DeleteJobRequest{Id: "hourly"})
 	var drain errgroup.Group
 	drain.Go(func() error {
 		if out := s.cli("queues", "drain", "old", "--wait", "--timeout", "30s"); !strings.Contains(out, "0 ready, 0 running, 0 waiting") {

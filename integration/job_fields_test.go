@@ -21,7 +21,7 @@ import (
 // notSettings are the fields of JobSpec that identify a job, are options of a create, or are another form of its payload.
 var notSettings = []string{
 	"id", "tenant", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id", "payload_text", "payload_json",
-	"sequence_key", "sequence_on_failure",
+	"sequence_key", "sequence_on_failure", "start_paused",
 }
 
 // samples holds a valid JSON value other than the default for each type, and for each field that needs one of its own.

@@ -103,7 +103,7 @@ func TestTheMonitorLabelIsChecked(t *testing.T) {
 	for _, value := range []string{"", "true", "999ms", "-1h"} {
 		for method, path := range map[string]string{"POST": "/v1/jobs", "PATCH": "/v1/jobs/once"} {
 			code, res := n.call(method, path, map[string]any{"labels": label(value)})
-			if code/100 != 2 || !strings.Contains(fmt.Sprint(res), "at least 1s") {
+			if code != 400 || !strings.Contains(fmt.Sprint(res), "at least 1s") {
 				t.Errorf("%s with %q: %d %v", method, value, code, res)
 			}
 		}

@@ -20,6 +20,10 @@ func TestCronThatCannotBeTranslatedIsRefusedWithTheRemedy(t *testing.T) {
 		field, says string
 	}{
 		{cronIn(0, "0 12 * * ? *"), "lines[0]", `write "0 12 * * *", or set the dialect`},
+		{cronIn(0, "0 15 10 ? * 2-6"), "lines[0]", "MON-FRI"},
+		{cronIn(0, "0 0 */2 * MON"), "lines[0]", "Vixie"},
+		{&carillonv1.Cron{Lines: []string{"@daily"}, Exclude: &carillonv1.Exclusions{Lines: []string{"0 0 0 ? * 1"}}},
+			"exclude.lines[0]", "name"},
 		{cronIn(0, "H 2 * * *"), "lines[0]", "Jenkins"},
 		{cronIn(0, "0 0 L-3W * *"), "lines[0]", "Quartz"},
 		{cronIn(9, "@daily"), "dialect", "not a valid dialect"},
@@ -33,6 +37,19 @@ func TestCronThatCannotBeTranslatedIsRefusedWithTheRemedy(t *testing.T) {
 		if text := s.refusedAt("job.schedule.cron."+c.field, &carillonv1.JobSpec{Schedule: cronJob(c.cron)}); !strings.Contains(text, c.says) {
 			t.Errorf("%v: %s; want …%s…", c.cron, text, c.says)
 		}
+	}
+}
+
+func TestAnAmbiguousExpressionStillRepeatsTheRequestThatStoredIt(t *testing.T) {
+	s := newScene(t, 1)
+	const line = "0 15 10 ? * 2-6"
+	first := s.create(&carillonv1.JobSpec{Id: "j", Schedule: cronJob(cronIn(carillonv1.CronDialect_CRON_DIALECT_STANDARD, line))})
+	job := &carillonv1.JobSpec{Id: "j", Schedule: cronJob(cronIn(0, line))}
+	if again := s.create(job); !proto.Equal(again, first) {
+		t.Errorf("got %v, then %v", first, again)
+	}
+	if res := must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: job})); res.Outcome != unchanged {
+		t.Errorf("the put is %v", res.Outcome)
 	}
 }
 

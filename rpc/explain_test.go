@@ -94,7 +94,7 @@ func TestARateThatIsNeverSeenUsedUpIsBlamedWhileAWorkerWaits(t *testing.T) {
 
 func TestAnExplanationIsIncompleteBeyondAHundredExecutions(t *testing.T) {
 	s := newScene(t, 1)
-	s.create(&carillonv1.JobSpec{Id: "a", Schedule: in(time.Hour)})
+	s.create(&carillonv1.JobSpec{Id: "a", Schedule: hourly()})
 	for n := 1; n <= 101; n++ {
 		must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "a", IdempotencyKey: fmt.Sprint(n)}))
 		if got := s.explain("a").Incomplete; got != (n > 100) {

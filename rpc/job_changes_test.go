@@ -17,6 +17,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
@@ -253,17 +254,6 @@ func TestARetryOfANestedUpdateGetsItsFirstResult(t *testing.T) {
 	}
 }
 
-func TestReplacingAWholeMessageWarnsOfWhatItReset(t *testing.T) {
-	s := newJobScene(t, fsm.MaxLevel)
-	s.add(nightlyInBerlin)
-	s.wantWarning(s.change(`{"retry": {"maxAttempts": 10}}`), "settings_reset", "retry.first_delay", "update_mask=retry.max_attempts")
-	s.wantWarning(s.change(`{"retry": {"maxAttempts": 11}}`))
-	s.wantWarning(s.change(`{"schedule": {"cron": {"lines": ["0 3 * * *"]}}}`), "schedule.cron.zone, schedule.spread", "update_mask=schedule.cron.lines")
-	s.wantWarning(s.change(`{"schedule": {"every": {"interval": "60s"}}}`))
-	s.wantWarning(s.change(`{"labels": {"a": "2"}}`), "labels.app.io/b", "update_mask=labels.a")
-	s.wantWarning(s.change(`{}`, "retry", "labels"))
-}
-
 func TestMasksAcceptJSONNames(t *testing.T) {
 	a := newAPI(t, newFakeBackend(1), Options{})
 	a.json(a.do("POST", "/v1/jobs", `{"id": "j", "schedule": {"delay": "60s"}, "startDeadline": "60s"}`))
@@ -275,7 +265,7 @@ func TestMasksAcceptJSONNames(t *testing.T) {
 			t.Errorf("%s: got %d %s", path, ans.status, ans.body)
 		}
 	}
-	a.want(a.do("PATCH", "/v1/queues/q?updateMask=labels.a", `{}`), http.StatusBadRequest, "as a whole")
+	a.want(a.do("PATCH", "/v1/queues/q?updateMask=retention.seconds", `{}`), http.StatusBadRequest, "as a whole")
 }
 
 func TestBadMasksAreExplained(t *testing.T) {
@@ -354,15 +344,30 @@ func TestTriggeringAPausedJobWarns(t *testing.T) {
 	}
 }
 
-func TestTriggeringAPendingOneShotWarns(t *testing.T) {
+func TestAOneShotJobCannotBeTriggeredBeforeItHasRun(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
-	s.add(`{"schedule": {"delay": "60s"}}`)
-	s.wantWarning(s.step(s.tryTrigger), "job_pending", "twice")
-	s.minutes(1)
-	for _, lease := range s.wantLeases(2) {
-		must(s.finish(lease, &carillonv1.Succeeded{}))
+	s.add(`{"schedule": {"delay": "3600s"}}`)
+	for _, state := range []string{"JOB_STATE_PAUSED", "JOB_STATE_ACTIVE"} {
+		s.change(`{"state": "` + state + `"}`)
+		err := s.tryTrigger(t.Context())
+		if wantCode(t, err, connect.CodeFailedPrecondition); !strings.Contains(err.Error(), "--in 0s") {
+			t.Errorf("the error does not say how to run the job early: %v", err)
+		}
 	}
+	s.change(`{"schedule": {"delay": "0s"}}`)
+	s.minutes(1)
+	must(s.finish(s.wantLeases(1)[0], &carillonv1.Succeeded{}))
 	s.wantWarning(s.step(s.tryTrigger))
+}
+
+func TestATriggerOfAWaitingJobThatAnEarlierReleaseAcceptedGetsItsResult(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	s.add(`{"schedule": {"delay": "3600s"}}`)
+	earlier := &storagev1.TriggerJob{Tenant: limits.DefaultName, JobId: "j", Discriminator: "k"}
+	earlier.Hash = ident.HashOf("trigger", earlier)
+	s.b.shard(1).apply(s.b.now, &storagev1.Command{TriggerJob: earlier})
+	must(s.TriggerJob(t.Context(), &carillonv1.TriggerJobRequest{Id: "j", IdempotencyKey: "k"}))
+	s.wantLeases(1)
 }
 
 func TestTheOverlapPolicyCoversTriggersInBothDirections(t *testing.T) {

@@ -28,7 +28,7 @@ func TestI3Keys(t *testing.T) {
 	s := newScene(t, 4)
 	for _, id := range []string{"a", "b"} {
 		must(s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{
-			IdempotencyKey: "k", Job: &carillonv1.JobSpec{Id: id, Schedule: in(time.Hour)},
+			IdempotencyKey: "k", Job: &carillonv1.JobSpec{Id: id, Schedule: hourly()},
 		}))
 	}
 	update := func(key string, version uint64, priority uint32) (*carillonv1.UpdateJobResponse, error) {

@@ -86,8 +86,10 @@ var keyStages = []keyStage{
 
 // formerKeyStages can be reached only by a job without safe defaults.
 var formerKeyStages = []keyStage{
-	{"running after a trigger", func(s *scene, ctx context.Context, id string) {
-		must(s.TriggerJob(ctx, &carillonv1.TriggerJobRequest{Id: id}))
+	{"running after a trigger", func(s *scene, _ context.Context, id string) {
+		// Only an earlier release accepts the trigger of a waiting job.
+		trigger := &storagev1.TriggerJob{Tenant: "default", JobId: id, Discriminator: "early", Hash: []byte{1}}
+		s.b.shard(s.b.ShardOf("default", id)).apply(s.b.now, &storagev1.Command{TriggerJob: trigger})
 		must(s.finish(s.claimAll()[0], &carillonv1.Succeeded{}))
 		s.startDueKeyed()
 	}, outcomeExists, outcomeCreated, false},

@@ -19,8 +19,8 @@ func TestAPatchWithAnEmptyValueNamesTheMaskThatClearsIt(t *testing.T) {
 	a := newAPI(t, newFakeBackend(1), Options{})
 	a.json(a.do("POST", "/v1/jobs", `{"id":"j","schedule":{"every":"1h"},"labels":{"k":"v"}}`))
 	for _, empty := range []string{`{}`, `{ }`, `null`} {
-		a.want(a.do("PATCH", "/v1/jobs/j", `{"labels":`+empty+`}`), 400, "has no fields to update", "?updateMask=labels")
-		a.want(a.do("PATCH", "/v1/jobs/j", `{"labels":`+empty+`,"priority":1}`), 200, `"k":"v"`, "empty_field_ignored", "?updateMask=priority,labels")
+		a.want(a.do("PATCH", "/v1/jobs/j", `{"labels":`+empty+`}`), 400, "?updateMask=labels")
+		a.want(a.do("PATCH", "/v1/jobs/j", `{"labels":`+empty+`,"priority":1}`), 400, "?updateMask=priority,labels")
 	}
 	a.want(a.do("PATCH", "/v1/queues/q", `{"labels":{}}`), 400, "?updateMask=labels")
 	job := a.json(a.do("PATCH", "/v1/jobs/j?updateMask=priority,labels", `{"labels":{},"priority":1}`))

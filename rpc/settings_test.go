@@ -88,7 +88,7 @@ func TestSettingsUpdatesStartOver(t *testing.T) {
 		}
 		return q, nil
 	}
-	same := func(q *storagev1.QueueSettings) *storagev1.QueueSettings { return q }
+	same := func(q *storagev1.QueueSettings) (*storagev1.QueueSettings, error) { return q, nil }
 	if _, err := settings.Replace(t.Context(), "q", 0, get, put, same); err != nil || tries != 3 {
 		t.Errorf("after %d tries: %v", tries, err)
 	}

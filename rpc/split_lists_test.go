@@ -34,7 +34,7 @@ var movingJob = func() string {
 // newFilledSplitScene returns a scene with dead, ready and waiting jobs, in which movingJob has failed eight times.
 func newFilledSplitScene(t *testing.T) *splitScene {
 	s := newSplitScene(t)
-	s.create(&carillonv1.JobSpec{Id: movingJob, Schedule: in(2 * time.Hour)})
+	s.create(&carillonv1.JobSpec{Id: movingJob, Schedule: cronJob(&carillonv1.Cron{Lines: []string{"@yearly"}})})
 	for i := range 16 {
 		s.failForGood(fmt.Sprint("dead-", i))
 		s.create(&carillonv1.JobSpec{Id: fmt.Sprint("ready-", i), Schedule: in(0), Queue: "unserved"})
@@ -189,7 +189,7 @@ func TestATokenOfANewerMapIsNotRejectedWhileTheNodeCannotCatchUp(t *testing.T) {
 
 func TestAJobsFailuresComeFromEveryLogThatItHasBeenIn(t *testing.T) {
 	s := newSplitScene(t)
-	s.create(&carillonv1.JobSpec{Id: movingJob, Schedule: in(time.Hour)})
+	s.create(&carillonv1.JobSpec{Id: movingJob, Schedule: cronJob(&carillonv1.Cron{Lines: []string{"@yearly"}})})
 	want := []string{s.failMovingJob()}
 	for _, parent := range []uint32{1, 3, 4} {
 		s.split(parent)

@@ -18,6 +18,7 @@ import (
 // Names of job fields that files treat specially. Every form of payload is decoded to bytes, which all servers understand.
 const (
 	fieldVersion     = "version"
+	fieldPause       = "pause"
 	fieldPayload     = "payload"
 	fieldPayloadText = "payloadText"
 	fieldPayloadJSON = "payloadJson"
@@ -25,7 +26,10 @@ const (
 )
 
 // ownFields are the fields that JobSpec does not have.
-var ownFields = []string{fieldVersion, fieldPayloadFile}
+var ownFields = []string{fieldVersion, fieldPayloadFile, fieldPause}
+
+// pauseFields are the fields of PauseJobRequest that a file may have.
+var pauseFields = []string{"reason", "pausedBy", "until", "resumeRule"}
 
 // creationFields say how a job is created, not what it is. An import accepts them; apply does not, and they are never written.
 var creationFields = []string{"uniqueKey", "debounceKey", "debounceMaxWait", "supersedeRetries", "tagId"}
@@ -69,6 +73,8 @@ func (d *decoder) job(n *node) Job {
 			if v, ok := d.unsigned(value, fieldVersion, 64); ok {
 				job.Version = v
 			}
+		case fieldPause:
+			job.Pause = d.pause(value)
 		case fieldSteps:
 			job.Spec.Steps = d.steps(value)
 		default:
@@ -78,7 +84,22 @@ func (d *decoder) job(n *node) Job {
 	d.twice(n, "")
 	d.message(rest, job.Spec.ProtoReflect(), "")
 	d.check(job.Spec, n)
+	if job.Pause != nil && !job.Spec.StartPaused {
+		d.fault(n.get(fieldPause).line, fieldPause, "needs startPaused: true")
+	}
 	return job
+}
+
+// pause decodes the details of a job's pause.
+func (d *decoder) pause(n *node) *carillonv1.PauseJobRequest {
+	pause := &carillonv1.PauseJobRequest{}
+	if n.kind != mapping || slices.ContainsFunc(n.keys, func(k key) bool { return !slices.Contains(pauseFields, k.name) }) {
+		d.fault(n.line, fieldPause, "must be an object with fields from %s; to pause a new job, write startPaused: true",
+			strings.Join(pauseFields, ", "))
+		return nil
+	}
+	d.message(n, pause.ProtoReflect(), fieldPause)
+	return pause
 }
 
 // takePayload decodes the payload of a job or step, and returns its other fields. A payload in base64 is among those.

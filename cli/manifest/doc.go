@@ -24,6 +24,8 @@ type Job struct {
 	Spec *carillonv1.JobSpec
 	// Version is the version that the stored job must have to be updated. Zero means any version.
 	Version uint64
+	// Pause has the reason, author, end and resume rule of the pause of a job that starts paused. It may be nil.
+	Pause *carillonv1.PauseJobRequest
 	// File and Line locate the definition. File is "-" for standard input.
 	File string
 	Line int

@@ -22,6 +22,9 @@ func encode(job Job) *node {
 	for i, step := range job.Spec.GetSteps() {
 		rewritePayload(n.get(fieldSteps).items[i], step)
 	}
+	if pause := encodeMessage(job.Pause.ProtoReflect()); len(pause.keys) > 0 {
+		n.add(fieldPause, pause)
+	}
 	if job.Version != 0 {
 		n.add(fieldVersion, &node{kind: number, text: fmt.Sprint(job.Version)})
 	}

@@ -99,7 +99,8 @@ test("executions are listed by state, and a viewer sees no errors", async ({ pag
   await createJob({ id: "export" });
   await work(undefined, { worker: "worker-7" });
   await createJob({ id: "reminder", schedule: later });
-  await api("JobService/TriggerJob", { tenant, id: "reminder" });
+  await createJob({ id: "leap-day", schedule: { cron: { lines: ["0 2 29 2 *"] } } });
+  await api("JobService/TriggerJob", { tenant, id: "leap-day" });
 
   await tab(page, "All").click();
   await expect(rows(page)).toHaveCount(6);
@@ -126,7 +127,8 @@ test("executions are listed by state, and a viewer sees no errors", async ({ pag
   await open("executions", { label: "team=mail" });
   await expect(rows(page)).toHaveText([/bounced/, /sent/]);
   await open("executions", { job: "reminder" });
-  await expect(rows(page)).toHaveCount(2);
+  await expect(rows(page)).toHaveText([/Waiting/]);
+  await open("executions");
   await unfoldFilters(page);
   await page.getByLabel("Started by").selectOption("Run now");
   await filter(page, {});

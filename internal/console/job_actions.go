@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -111,7 +112,20 @@ func resumeJob(r *request) error {
 	return r.done(r.jobAddress(), "The job is resumed.")
 }
 
+// runJobEarly reschedules a waiting one-shot job, which a trigger would run twice.
+func runJobEarly(r *request) error {
+	now := &v1.Schedule{When: &v1.Schedule_Delay{Delay: durationpb.New(0)}}
+	req := &v1.UpdateJobRequest{Tenant: r.tenant, Id: r.value("id"), Job: &v1.JobPatch{Schedule: now}, IdempotencyKey: r.requestID()}
+	if _, err := callRedacted(r, r.api.Jobs.UpdateJob, req); err != nil {
+		return err
+	}
+	return r.done(r.jobAddress(), "The job is due now, instead of at its scheduled time.")
+}
+
 func runJobNow(r *request) error {
+	if r.value("early") != "" {
+		return runJobEarly(r)
+	}
 	res, err := call(r, r.api.Jobs.TriggerJob, &v1.TriggerJobRequest{Tenant: r.tenant, Id: r.value("id"), IdempotencyKey: r.requestID()})
 	if err != nil {
 		return err

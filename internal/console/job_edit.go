@@ -12,7 +12,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	"github.com/carillon-scheduler/carillon/internal/console/jobform"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -198,18 +197,13 @@ func (e *jobEditor) update(r *request) error {
 		ExpectedVersion: e.Job.version, IdempotencyKey: r.requestID(),
 	})
 	redactAudited(update.Header())
-	res, err := r.api.Jobs.UpdateJob(r.ctx, update)
+	_, err = r.api.Jobs.UpdateJob(r.ctx, update)
 	// The second code means that the user went back to a form that had been saved, and changed it again.
 	if code := connect.CodeOf(err); code == connect.CodeAborted || code == connect.CodeAlreadyExists {
 		return e.rebase(r)
 	}
 	if err != nil {
 		return e.reject(r, err)
-	}
-	for _, w := range warning.Read(res.Header()) {
-		if w.Code == "settings_reset" { // the form showed those settings, so the user removed them on purpose
-			r.caller.warnings = slices.DeleteFunc(r.caller.warnings, func(text string) bool { return text == w.Message })
-		}
 	}
 	return r.done(exit, "Saved the job %s.", e.Job.ID)
 }

@@ -54,7 +54,7 @@ type Options struct {
 	LookUp func(word string) (isUser, isProgram bool)
 	// Now is the time before which a one-shot job is overdue, and after which a crontab's entry must be due.
 	Now time.Time
-	// IncludeSuspended converts suspended entries too, and gives them the label suspended=true.
+	// IncludeSuspended converts suspended entries too, as jobs that start paused and have the label suspended=true.
 	IncludeSuspended bool
 }
 
@@ -222,14 +222,14 @@ func (c *conversion) add(line int, job *carillonv1.JobSpec, err error) {
 
 func idKey(tenant, id string) string { return cmp.Or(tenant, "default") + "/" + id }
 
-// suspend handles an entry that must not run, which a job file cannot express.
+// suspend handles an entry that must not run. By default it is left out, because applying a file does not pause an existing job.
 func (c *conversion) suspend(line int, job *carillonv1.JobSpec) error {
 	if !c.IncludeSuspended {
-		return fmt.Errorf("%.64q is suspended, and applying it would make it active; use --include-suspended to convert it", job.Id)
+		return fmt.Errorf("%.64q is suspended; use --include-suspended to convert it to a job that starts paused", job.Id)
 	}
 	setLabel(job, "suspended", "true")
-	c.note(line, "%.64q is suspended and gets the label suspended=true; it runs unless you first pause that label: "+
-		"carillon pause create --id suspended --label suspended=true", job.Id)
+	job.StartPaused = true
+	c.note(line, "%.64q is suspended, so its job starts paused; if that job already exists, pause it with carillon jobs pause", job.Id)
 	return nil
 }
 

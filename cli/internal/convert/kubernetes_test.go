@@ -91,7 +91,8 @@ func TestASuspendedCronJobDoesNotBecomeActiveSilently(t *testing.T) {
 	wantNotes(t, r, map[int]string{1: "--include-suspended"})
 
 	r = mustConvert(t, text, Options{IncludeSuspended: true})
-	if wantNotes(t, r, map[int]string{1: "carillon pause create"}); len(r.Jobs) != 1 || r.Jobs[0].Labels["suspended"] != "true" {
+	wantNotes(t, r, map[int]string{1: "starts paused"})
+	if len(r.Jobs) != 1 || !r.Jobs[0].StartPaused || r.Jobs[0].Labels["suspended"] != "true" {
 		t.Errorf("jobs: %v", r.Jobs)
 	}
 }

@@ -19,6 +19,8 @@ func (c *conversion) schedule(line int, text string, dialect cron.Dialect, zone 
 	switch {
 	case err != nil:
 		return nil, errors.New(withOurFlag(err.Error()))
+	case t.Ambiguity != "":
+		return nil, errors.New(withOurFlag(t.Ambiguity))
 	case t.Interval != 0:
 		return every(t.Interval)
 	case t.Zone != "" && zone != "" && t.Zone != zone:
@@ -35,7 +37,7 @@ func (c *conversion) schedule(line int, text string, dialect cron.Dialect, zone 
 	}
 	if t.Warning != "" {
 		c.note(line, "%s", withOurFlag(t.Warning))
-	} else if plain, _ := cron.Translate(t.Line, cron.DialectUnspecified); plain.Warning != "" {
+	} else if plain, _ := cron.Translate(t.Line, cron.DialectUnspecified); plain.Ambiguity+plain.Warning != "" {
 		// The dialect is known here, so write the expression in a form that the server has no doubt about.
 		t.Line = cron.Readable(compiled.Lines()[0])
 		if readable, _ := cron.Translate(t.Line, c.Dialect); readable.Warning != "" && c.Dialect == cron.DialectUnspecified {

@@ -55,7 +55,7 @@ func Command(dial connection.Dialer) *cmd.Command {
 		Flags: flags.Merge(slices.Concat([]flags.Flag{
 			flags.Bool("check", "Only validate FILE and print how its lines are read; needs no server"),
 			flags.String("source", "`NAME` under which the jobs are stored; hosts with the same name share the work").
-				DefaultText("local, or with --addr a name for this host and file"),
+				DefaultText("local; required with --addr"),
 			flags.String("format", "`FORMAT` of the file: crontab, or system-crontab with a user in each line (default: detected)"),
 			flags.String("dialect", "`DIALECT` of the cron expressions: standard, quartz or eventbridge").Alias("cron-dialect"),
 			flags.String("zone", "Time `ZONE` of the lines without CRON_TZ, such as Europe/Berlin (default: the host's)"),

@@ -3,6 +3,7 @@ package crontab
 import (
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -37,9 +38,9 @@ func (p *publisher) planPauses(t *table, existing map[string]bool) {
 		}
 		for _, line := range successors {
 			if id := line.Job.GetId(); !existing[id] {
-				p.pauses[id] = &carillonv1.PauseJobRequest{
-					Id: id, Tenant: p.source.tenant, PausedBy: old.GetPausedBy(), Reason: old.GetPauseReason(), Until: old.GetPauseUntil(),
-				}
+				pause := jobfiles.PauseOf(old)
+				pause.Id, pause.Tenant = id, p.source.tenant
+				p.pauses[id], line.Job.StartPaused = pause, true
 			}
 		}
 	}

@@ -96,9 +96,7 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 		return err
 	}
 	for id, pause := range p.pauses {
-		// The request is invalid if the pause has run out meanwhile.
-		_, err := p.api.PauseJob(ctx, pause)
-		if err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrInvalid) {
+		if err := jobfiles.CompletePause(ctx, p.api, pause); err != nil {
 			return fmt.Errorf("pause job %s: %w", id, err)
 		}
 		delete(p.pauses, id)

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
+	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -35,8 +36,8 @@ type source struct {
 
 var notInHostName = regexp.MustCompile(`[^A-Za-z0-9_-].*`)
 
-// newSource returns the source of --source. The default on a cluster is unique to the host and the file, because two different files
-// with one name would remove each other's jobs.
+// newSource returns the source of --source. A cluster has no safe default: with a name for each host, every host would run every
+// line, and with one name for all, different files would remove each other's jobs.
 func newSource(c *cli.Context, tenant string) (source, error) {
 	host, err := os.Hostname()
 	if err != nil {
@@ -50,8 +51,11 @@ func newSource(c *cli.Context, tenant string) (source, error) {
 	switch {
 	case c.IsSet("source"):
 		s.name = c.String("source")
-	case isRemote(c):
-		s.name = fmt.Sprintf("%.31s-%s", notInHostName.ReplaceAllString(host, ""), shortHash(host+"\x00"+path))
+	case isRemote(c) && !c.Bool("check"):
+		former := fmt.Sprintf("%.31s-%s", notInHostName.ReplaceAllString(host, ""), shortHash(host+"\x00"+path))
+		return source{}, exit.Usagef(c, "--source NAME is required with --addr or --context: hosts with the same name share the lines, "+
+			"and hosts with different names each run all of them. To keep the jobs that version 0.5.0 or earlier created for this host "+
+			"and file, use --source %s", former)
 	}
 	if s.queue = jobtitle.CronQueuePrefix + s.name; tenant != connection.DefaultTenant {
 		s.queue += "@" + tenant // all tenants share the queues

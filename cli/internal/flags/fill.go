@@ -2,6 +2,7 @@ package flags
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -26,6 +27,25 @@ func (f Flag) path() string {
 func (f Flag) Field() string {
 	field, _, _ := strings.Cut(f.path(), ".")
 	return field
+}
+
+// MaskOf returns the paths of an update mask for the flags that are set, once Fill has stored them in patch. It names each key of a
+// map, so that the update keeps the others.
+func MaskOf(c *cli.Context, patch proto.Message, list []Flag) (paths []string) {
+	m := patch.ProtoReflect()
+	for _, f := range list {
+		switch field := m.Descriptor().Fields().ByName(protoreflect.Name(f.Field())); {
+		case !c.IsSet(f.Name):
+		case field.IsMap():
+			for key := range m.Get(field).Map().Range {
+				paths = append(paths, f.Field()+"."+key.String())
+			}
+		default:
+			paths = append(paths, f.path())
+		}
+	}
+	slices.Sort(paths)
+	return paths
 }
 
 // Fill stores the flags that are set in their fields of m. It finds fields by name, so one list of

@@ -8,20 +8,22 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/cli/internal/output"
 )
 
 // ReadHeaders reads --header, which also takes the form of HTTP: "Name: value".
 func ReadHeaders(c *cli.Context, flag string) (any, error) {
+	for _, pair := range c.StringSlice(flag) {
+		key, _, hasEquals := strings.Cut(pair, "=")
+		if name, rest, hasColon := strings.Cut(key, ":"); hasEquals && hasColon && !strings.HasPrefix(rest, " ") {
+			// The rest may be a secret, so it is not repeated.
+			return nil, exit.Usagef(c, "--%s %q could be split at its colon or at its =; to split at the colon, put a space after it, "+
+				"and for a name with a colon, use a job file", flag, name+":…")
+		}
+	}
 	return readPairs(c, flag, func(pair string) (key, value string, ok bool) {
 		key, value, ok = strings.Cut(pair, "=")
-		switch name, _, hasColon := strings.Cut(key, ":"); {
-		case !hasColon:
-		case !ok || strings.HasPrefix(key[len(name):], ": "):
+		if name, _, hasColon := strings.Cut(key, ":"); hasColon {
 			return strings.TrimSpace(name), strings.TrimSpace(pair[len(name)+1:]), true
-		default:
-			// The rest of the key may be a secret, so it is not repeated.
-			output.NoticesOf(c).Warnf("--header %q was split at its first =, so the name contains a colon; to split at the colon, put a space after it", name+":…")
 		}
 		return key, value, ok
 	})
@@ -46,16 +48,15 @@ func readPairs(c *cli.Context, name string, split func(string) (key, value strin
 // labelList matches a label that looks like several: a=b,c=d.
 var labelList = regexp.MustCompile(`^[^=]+=.*,[^,=]+=`)
 
-// Labels declares --label, which warns of a value that looks like a list of labels.
+// Labels declares --label, which refuses a value that looks like a list of labels. As one label, it would match nothing.
 func Labels(usage string) Flag {
-	return Flag{Name: "label", Usage: usage, value: []string(nil), check: warnOfLabelList}
+	return Flag{Name: "label", Usage: usage, value: []string(nil), check: refuseLabelList}
 }
 
-func warnOfLabelList(c *cli.Context) error {
+func refuseLabelList(c *cli.Context) error {
 	labels := c.StringSlice("label")
 	if i := slices.IndexFunc(labels, labelList.MatchString); i >= 0 {
-		key, value, _ := strings.Cut(labels[i], "=")
-		output.NoticesOf(c).Warnf("--label is read as one label, %q with the value %q; to give several, repeat --label", key, value)
+		return exit.Usagef(c, "--label %q: a comma does not separate labels; give --label once for each label", labels[i])
 	}
 	return nil
 }

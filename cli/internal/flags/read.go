@@ -39,6 +39,11 @@ func ReadTime(c *cli.Context, name string) (*timestamppb.Timestamp, error) {
 	return ReadLocalTime(c, name, "", userinput.ParseTime)
 }
 
+// ReadEnd is ReadTime for the end of a range, where a date includes that whole day.
+func ReadEnd(c *cli.Context, name string) (*timestamppb.Timestamp, error) {
+	return ReadLocalTime(c, name, "", userinput.ParseEnd)
+}
+
 // ReadLocalTime is ReadTime for a time that may be local to zone.
 func ReadLocalTime(c *cli.Context, name, zone string, parse func(text, zone string) (time.Time, error)) (*timestamppb.Timestamp, error) {
 	if !c.IsSet(name) {
@@ -176,7 +181,9 @@ func ReadUint32s(c *cli.Context, name string) (list []uint32) {
 var civilText = regexp.MustCompile(`^\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d)?)?$`)
 
 // ReadRangeEnd reads one end of a range of occurrences. It returns either an absolute time or a local time in the job's time zone.
-func ReadRangeEnd(c *cli.Context, name string) (at *timestamppb.Timestamp, civil string, err error) {
+func ReadRangeEnd(
+	c *cli.Context, name string, parse func(text, zone string) (time.Time, error),
+) (at *timestamppb.Timestamp, civil string, err error) {
 	if !c.IsSet(name) {
 		return nil, "", nil
 	}
@@ -184,7 +191,7 @@ func ReadRangeEnd(c *cli.Context, name string) (at *timestamppb.Timestamp, civil
 	if civilText.MatchString(text) {
 		return nil, strings.Replace(text, " ", "T", 1), nil
 	}
-	t, err := userinput.ParseTime(text, "")
+	t, err := parse(text, "")
 	if errors.Is(err, userinput.ErrNotTime) {
 		return nil, "", exit.Usagef(c, "--%s: %q is not an instant such as 2026-01-31T09:00:00Z, a date or local time in the job's time zone such as "+
 			"2026-01-31 or 2026-01-31T09:00, or an offset such as -2h", name, text)

@@ -15,7 +15,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/input"
-	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/manifest"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -30,7 +29,8 @@ func ApplyCommand() *cmd.Command {
 		Description: "Reads job definitions from YAML or JSON files, in the format that 'carillon jobs export' writes. Directories\n" +
 			"are read recursively, and - is standard input. Jobs that already match the files are left untouched, so the\n" +
 			"command is idempotent. A job is updated only if nobody has changed it since apply read it. If any file has an\n" +
-			"error, nothing is changed. Jobs with a sequenceKey are created in file order, and never updated.",
+			"error, nothing is changed. Jobs with a sequenceKey are created in file order, and never updated.\n\n" +
+			"Every job needs a schedule. To enqueue jobs that run now, use 'carillon jobs import'.",
 		Examples: `# Preview the changes, then apply them.
 			carillon apply -f jobs.yaml --dry-run
 			carillon apply -f jobs.yaml
@@ -63,7 +63,6 @@ func apply(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return exit.WithProgress(err, "nothing was changed")
 	}
-	warnOfUnscheduled(c.Print.Notices, plan)
 	if c.Bool("dry-run") {
 		if err := printPlan(c.Print, plan); err != nil {
 			return err
@@ -77,24 +76,6 @@ func apply(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	return executePlan(ctx, c, plan)
-}
-
-// warnOfUnscheduled warns of new jobs without a schedule, because a forgotten schedule looks the same.
-func warnOfUnscheduled(to output.Notices, plan *plan) {
-	var ids []string
-	for _, s := range plan.steps {
-		if s.action == actionCreate && s.job.Spec.GetSchedule() == nil {
-			ids = append(ids, s.id())
-		}
-	}
-	if len(ids) == 0 {
-		return
-	}
-	if len(ids) > 1 {
-		ids[0] += fmt.Sprintf(" and %d more", len(ids)-1)
-	}
-	to.Warnf("%s: a job without a schedule runs as soon as it is created, and again if the file is applied after the job's retention "+
-		"has ended; give it schedule.at to run it only once", ids[0])
 }
 
 // checkApply rejects invalid combinations of flags.

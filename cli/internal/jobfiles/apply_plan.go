@@ -80,13 +80,13 @@ func each(ctx context.Context, steps []*step, bar output.Progress, do func(conte
 
 // decide chooses the step's action. It has the server validate the file's job, and compares the result with the stored job.
 func (s *step) decide(ctx context.Context, api *client.Client) error {
+	if s.job.Spec.GetSchedule() == nil {
+		s.err = &exit.UsageError{Text: "has no schedule, so it would run again whenever the file is applied after its retention has ended; " +
+			"give it schedule.at, every or cron, or enqueue it with 'carillon jobs import'"}
+		return nil
+	}
 	if s.job.Spec.GetSequenceKey() != "" {
 		return s.decideInSequence(ctx, api)
-	}
-	if s.job.Spec.GetSchedule() == nil {
-		if err := s.keepTime(ctx, api); err != nil || s.err != nil {
-			return err
-		}
 	}
 	planned, err := api.PutJob(ctx, &carillonv1.PutJobRequest{
 		Id: s.id(), Job: s.job.Spec, ValidateOnly: true,
@@ -142,22 +142,6 @@ func (s *step) chooseAction(planned *carillonv1.Job) {
 	default:
 		s.action = actionUpdate
 	}
-}
-
-// keepTime handles a job without a schedule, which runs once when it is created. If the job exists, it keeps the time that it got
-// then, so that applying the file again does not run it again.
-func (s *step) keepTime(ctx context.Context, api *client.Client) error {
-	current, err := api.GetJob(ctx, &carillonv1.GetJobRequest{Id: s.id(), Tenant: s.tenant()})
-	switch {
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrInvalid): // the check of the whole job names the field
-	case err != nil:
-		return fmt.Errorf("read job %s: %w", s.id(), err)
-	case current.GetSchedule().GetAt() == nil:
-		s.err = &exit.UsageError{Text: "has no schedule in the file, but is a recurring job; add its schedule, or use at to make it run once"}
-	default:
-		s.job.Spec.Schedule = current.GetSchedule()
-	}
-	return nil
 }
 
 // isPast reports whether job is a one-shot job that would never fire because its time has passed.

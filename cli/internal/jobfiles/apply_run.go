@@ -76,6 +76,9 @@ func (s *step) take(ctx context.Context, api *client.Client) error {
 			return s.createInSequence(ctx, api)
 		}
 		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{Id: s.id(), Job: s.job.Spec, MustNotExist: true})
+		if err == nil {
+			err = describePause(ctx, api, s.job.Pause, s.tenant(), s.id())
+		}
 	case actionUpdate:
 		_, err = api.PutJob(ctx, &carillonv1.PutJobRequest{
 			Id: s.id(), Job: s.job.Spec, ExpectedVersion: s.current.GetVersion(),

@@ -142,6 +142,8 @@ func printPlannedStep(p *output.Printer, s *step) error {
 	switch {
 	case s.action == actionPast:
 		line += ": not created because its time has passed"
+	case s.action == actionCreate && s.job.Spec.GetStartPaused():
+		line += ": the job starts paused"
 	case s.action != actionUnchanged && isPaused(s.current):
 		line += ": the job is paused and stays paused"
 	}

@@ -17,7 +17,8 @@ func TestJobHasTheFieldsOfItsSpec(t *testing.T) {
 	spec, job := (&carillonv1.JobSpec{}).ProtoReflect().Descriptor().Fields(), (&carillonv1.Job{}).ProtoReflect().Descriptor().Fields()
 	for i := range spec.Len() {
 		field := spec.Get(i)
-		if name := field.Name(); name == "tag_id" || name == "debounce_max_wait" || name == "supersede_retries" { // options of a create
+		if name := field.Name(); name == "tag_id" || name == "debounce_max_wait" || name == "supersede_retries" ||
+			name == "start_paused" { // options of a create
 			continue
 		}
 		same := job.ByNumber(field.Number())

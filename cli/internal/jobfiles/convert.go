@@ -40,7 +40,7 @@ func ConvertCommand() *cmd.Command {
 			flags.String("dialect", "`DIALECT` of the cron expressions: standard, quartz or eventbridge").Alias("cron-dialect"),
 			flags.String("zone", "Time `ZONE` of the entries that name none, such as Europe/Berlin (default: UTC)"),
 			flags.String("queue", "`QUEUE` of the entries that name none (default: crontab for shell commands, kubernetes for CronJobs)"),
-			flags.Bool("include-suspended", "Convert suspended entries too, with the label suspended=true for a pause rule"),
+			flags.Bool("include-suspended", "Convert suspended entries too, as jobs that start paused and have the label suspended=true"),
 			flags.String("output", "Output `FORMAT`: yaml or json").Alias("o").Default("yaml"),
 			flags.InputTimeout,
 		},

@@ -25,7 +25,8 @@ func ExportCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "export", Usage: "Export jobs in the file format that 'carillon apply' reads", ArgsUsage: "[ID...]",
 		Description: "Exports the jobs with the given IDs. Without IDs, exports all jobs of the tenant except one-shot jobs that\n" +
-			"have already fired. The output is YAML, or JSON with -o json. Applying an unedited export changes nothing.",
+			"have already fired. The output is YAML, or JSON with -o json. Applying an unedited export changes nothing.\n" +
+			"A job that is paused is also paused when it is created from the file.",
 		Examples: `# Save the billing team's jobs to a file.
 			carillon jobs export -l team=billing > billing.yaml`,
 		Flags: []flags.Flag{
@@ -69,10 +70,6 @@ func exportAll(ctx context.Context, c *cmd.Call, w *manifest.Writer) error {
 	var block []string
 	written, warn, queues := 0, c.Print.WarningHandler(), queuePolicies{}
 	write := func(job *carillonv1.Job) error {
-		if isPaused(job) {
-			warn(client.Warning{Code: "paused_job_exported", Message: "job " + job.GetId() + " is paused, which a job file cannot say; " +
-				"a job that is created from this file will be active"})
-		}
 		if job.GetUniqueKey() != "" || job.GetDebounceKey() != "" {
 			warn(client.Warning{Code: "keyed_job_exported", Message: "job " + job.GetId() + " has a unique or debounce key, which an export omits; " +
 				"a job that is created from this file will have no key"})
@@ -82,6 +79,9 @@ func exportAll(ctx context.Context, c *cmd.Call, w *manifest.Writer) error {
 			return err
 		}
 		out := manifest.Job{Spec: spec}
+		if spec.StartPaused = isPaused(job); spec.StartPaused {
+			out.Pause = PauseOf(job)
+		}
 		if c.Bool("versions") {
 			out.Version = job.GetVersion()
 		}

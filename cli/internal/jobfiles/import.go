@@ -66,9 +66,7 @@ type importer struct {
 	// isJobFile is set, before anything is sent, if the input is not JSON Lines.
 	isJobFile bool
 
-	mu sync.Mutex
-	// warnOnce is called under mu, so that lines do not interleave.
-	warnOnce               func(client.Warning)
+	mu                     sync.Mutex
 	created, existing, bad int
 	// existingWithoutID counts the existing jobs that were recognized by a derived idempotency key.
 	existingWithoutID int
@@ -83,6 +81,8 @@ type position struct{ number, ordinal int }
 type importLine struct {
 	position
 	item *carillonv1.CreateJobRequest
+	// pause has the details of the job's pause, or is nil.
+	pause *carillonv1.PauseJobRequest
 }
 
 var errTooManyBad = errors.New("too many bad lines")
@@ -94,7 +94,7 @@ func importJobs(ctx context.Context, c *cmd.Call) error {
 		return flags.WithInputRemedy(fmt.Errorf("open import: %w", err))
 	}
 	defer in.Close()
-	im := &importer{call: c, file: file, name: c.String("name"), limit: c.Int("max-errors"), warnOnce: c.Print.WarningHandler()}
+	im := &importer{call: c, file: file, name: c.String("name"), limit: c.Int("max-errors")}
 	im.firstBad = map[sequenceID]position{}
 	if im.name == "" {
 		im.name = filepath.Base(file)
@@ -165,12 +165,6 @@ func (im *importer) accept(line importLine, existed bool) {
 	if line.item.GetJob().GetId() == "" {
 		im.existingWithoutID++
 	}
-}
-
-func (im *importer) warn(code, message string) {
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	im.warnOnce(client.Warning{Code: code, Message: message})
 }
 
 // isStored reports whether a job already has the given definition. An export spells out what the server has filled in, such as
@@ -252,6 +246,9 @@ func (im *importer) sendOnce(
 	}
 	for i, result := range results {
 		var failed *client.Error
+		if result.Err == nil {
+			result.Err = describePause(ctx, im.call.Client, batch[i].pause, result.Receipt.Tenant, result.Receipt.ID)
+		}
 		switch {
 		case result.Err == nil:
 			im.accept(batch[i], result.Existed)

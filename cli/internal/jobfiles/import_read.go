@@ -50,10 +50,10 @@ func (im *importer) readLines(ctx context.Context, lines *bufio.Reader, add func
 			spec, err = parseLine(line)
 		}
 		if err == nil {
-			if im.isOtherTenant(spec.GetTenant()) {
-				im.warn("other_tenant", fmt.Sprintf("lines that name the tenant %q are imported into it, and not into --tenant", spec.GetTenant()))
-			}
-			add(importLine{position{number, number}, im.request(spec, number, line)}, len(line))
+			err = im.checkTenant(spec)
+		}
+		if err == nil {
+			add(importLine{position{number, number}, im.request(spec, number, line), nil}, len(line))
 		} else if err := im.rejectJob(position{number, number}, sequenceFields(line), err); err != nil {
 			return err
 		}
@@ -69,14 +69,14 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 		if ordinal++; len(faults) > 0 {
 			return im.rejectJob(position{faults[0].Line, ordinal}, job.Spec, faultsError(faults))
 		}
-		if tenant := job.Spec.GetTenant(); im.isOtherTenant(tenant) {
-			return im.reject(job.Line, fmt.Errorf("tenant is %q, but --tenant is %q; remove one of them", tenant, im.call.Tenant))
+		if err := im.checkTenant(job.Spec); err != nil {
+			return im.reject(job.Line, err)
 		}
 		definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(job.Spec)
 		if err != nil {
 			return im.rejectJob(position{job.Line, ordinal}, job.Spec, err)
 		}
-		add(importLine{position{job.Line, ordinal}, im.request(job.Spec, ordinal, definition)}, len(definition))
+		add(importLine{position{job.Line, ordinal}, im.request(job.Spec, ordinal, definition), job.Pause}, len(definition))
 		return ctx.Err()
 	})
 	if ctx.Err() != nil {
@@ -85,9 +85,12 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 	return err
 }
 
-// isOtherTenant reports whether a job names a tenant other than the one that the user has asked for.
-func (im *importer) isOtherTenant(tenant string) bool {
-	return tenant != "" && tenant != im.call.Tenant && im.call.IsSet("tenant")
+// checkTenant refuses a job that names a tenant other than the one that the user has asked for.
+func (im *importer) checkTenant(job *carillonv1.JobSpec) error {
+	if tenant := job.GetTenant(); tenant != "" && tenant != im.call.Tenant && im.call.IsSet("tenant") {
+		return fmt.Errorf("tenant is %q, but --tenant is %q; remove one of them", tenant, im.call.Tenant)
+	}
+	return nil
 }
 
 // faultsError describes the first fault of a job, without its location.

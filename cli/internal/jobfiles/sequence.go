@@ -83,7 +83,7 @@ func (s *step) planInSequence(ctx context.Context, api *client.Client) error {
 func (s *step) withDefaults(ctx context.Context, api *client.Client) (*carillonv1.Job, error) {
 	plain := proto.CloneOf(s.job.Spec)
 	plain.Id, plain.SequenceKey, plain.SequenceOnFailure = idhash.TagOf(plain.SequenceKey)+jobid.New(), "", 0
-	plain.Schedule = cmp.Or(plain.Schedule, s.current.GetSchedule()) // as in keepTime
+	plain.Schedule = cmp.Or(plain.Schedule, s.current.GetSchedule()) // an imported job without a schedule keeps the time that it got
 	res, err := api.PutJob(ctx, &carillonv1.PutJobRequest{Id: plain.Id, Job: plain, ValidateOnly: true})
 	if err != nil {
 		return nil, err
@@ -113,6 +113,9 @@ func (s *step) createInSequence(ctx context.Context, api *client.Client) error {
 		}
 	}
 	_, err := api.CreateJob(ctx, s.job.Spec)
+	if err == nil {
+		err = describePause(ctx, api, s.job.Pause, s.tenant(), s.id())
+	}
 	return s.record(ctx, err)
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/tasks"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -50,10 +51,10 @@ func backfillJob(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	if req.From, req.FromLocal, err = flags.ReadRangeEnd(c.Context, "from"); err != nil {
+	if req.From, req.FromLocal, err = flags.ReadRangeEnd(c.Context, "from", userinput.ParseTime); err != nil {
 		return err
 	}
-	if req.To, req.ToLocal, err = flags.ReadRangeEnd(c.Context, "to"); err != nil {
+	if req.To, req.ToLocal, err = flags.ReadRangeEnd(c.Context, "to", userinput.ParseEnd); err != nil {
 		return err
 	}
 	task, err := c.Client.BackfillJob(ctx, req)

@@ -61,6 +61,7 @@ func Command() *cmd.Command {
 			deleteCommand(),
 			{
 				Name: "trigger", Usage: "Run a job now, in addition to its schedule", ArgsUsage: "ID",
+				Description: "A one-shot job that has not run yet is refused. To run it early, use 'carillon jobs update ID --in 0s'.",
 				Examples: `# Run a job now; repeating the command does not run it twice.
 					carillon jobs trigger report --idempotency-key release-42`,
 				Flags:  []flags.Flag{flags.IdempotencyKey},

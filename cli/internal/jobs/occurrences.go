@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/executions"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -41,10 +42,10 @@ func jobOccurrences(ctx context.Context, c *cmd.Call) error {
 		Id: c.Args().First(), Tenant: c.Tenant, AllKinds: c.Bool("all-kinds"), Stale: c.Stale, MaxStaleness: c.MaxStaleness,
 	}
 	var err error
-	if req.From, req.FromLocal, err = flags.ReadRangeEnd(c.Context, "from"); err != nil {
+	if req.From, req.FromLocal, err = flags.ReadRangeEnd(c.Context, "from", userinput.ParseTime); err != nil {
 		return err
 	}
-	if req.To, req.ToLocal, err = flags.ReadRangeEnd(c.Context, "to"); err != nil {
+	if req.To, req.ToLocal, err = flags.ReadRangeEnd(c.Context, "to", userinput.ParseEnd); err != nil {
 		return err
 	}
 	all, more, err := readInOrder(c, func(isNewestFirst bool) (*carillonv1.ListOccurrencesResponse, bool, error) {

@@ -28,7 +28,7 @@ func upcomingCommand() *cmd.Command {
 }
 
 func listUpcoming(ctx context.Context, c *cmd.Call) error {
-	until, err := flags.ReadTime(c.Context, "until")
+	until, err := flags.ReadEnd(c.Context, "until")
 	if err != nil {
 		return err
 	}

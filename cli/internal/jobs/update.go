@@ -4,16 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/cli/internal/retry"
 	"github.com/carillon-scheduler/carillon/cli/internal/schedules"
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -25,8 +22,8 @@ func updateCommand() *cmd.Command {
 		Description: "A one-shot job can be changed until it starts, and rescheduled until it is due. For a recurring job, changes\n" +
 			"apply to future occurrences, and executions that have not started follow it to a new queue.\n\n" +
 			"To repair a dead letter of any job, update the job and run 'dead-letters requeue --use-current-definition'.\n\n" +
-			"Retry and schedule flags that you omit keep their values, unless you change the kind of schedule. Labels,\n" +
-			"headers and steps are each replaced as a whole.",
+			"Settings that you omit keep their values, including other labels and headers. To replace all labels, add\n" +
+			"--clear labels. Steps are replaced as a whole.",
 		Examples: `# Move a cron job to 03:00, keeping its time zone.
 			carillon jobs update report --cron '0 3 * * *'
 			# Reset the priority to its default.
@@ -43,8 +40,8 @@ func updateCommand() *cmd.Command {
 // maxUpdateTries is how often an update reads the job again because someone else changed it at the same moment.
 const maxUpdateTries = 5
 
-// updateJob changes what the flags name. Servers of version 0.1.0 replace a schedule or a retry policy as a whole, so it
-// applies the flags to the stored values and makes the update conditional on the version that it read.
+// updateJob changes what the flags name. What a schedule flag means depends on the stored schedule's kind and time zone, so it applies
+// those flags to the stored schedule and makes the update conditional on the version that it read.
 func updateJob(ctx context.Context, c *cmd.Call) error {
 	stored, err := storedJob(ctx, c)
 	if err != nil {
@@ -75,51 +72,34 @@ func updateJob(ctx context.Context, c *cmd.Call) error {
 	}
 }
 
-// storedJob reads the job if a flag changes part of its schedule or retry policy, and otherwise returns nil.
+// storedJob reads the job if a flag changes part of its schedule, and otherwise returns nil.
 func storedJob(ctx context.Context, c *cmd.Call) (*carillonv1.Job, error) {
-	if !namedFields(c)["retry"] && !slices.ContainsFunc(schedules.Flags(), func(f flags.Flag) bool { return c.IsSet(f.Name) }) {
+	if !slices.ContainsFunc(schedules.Flags(), func(f flags.Flag) bool { return c.IsSet(f.Name) }) {
 		return nil, nil
 	}
 	return c.Client.GetJob(ctx, &carillonv1.GetJobRequest{Id: c.Args().First(), Tenant: c.Tenant})
 }
 
-// namedFields returns the fields of JobPatch that the flags in jobFields set.
-func namedFields(c *cmd.Call) map[string]bool {
-	named := make(map[string]bool)
-	for _, f := range jobFields {
-		if c.IsSet(f.Name) {
-			named[f.Field()] = true
-		}
-	}
-	return named
-}
-
 // updateRequest builds the update for the flags, whose values are in given. stored is nil unless the update depends on it.
 func updateRequest(c *cmd.Call, given *carillonv1.JobPatch, stored *carillonv1.Job) (*carillonv1.UpdateJobRequest, error) {
-	named := namedFields(c)
+	named := flags.MaskOf(c.Context, given, jobFields)
 	if given.GetSchedule() != nil {
-		named["schedule"] = true
+		named = append(named, "schedule")
 	}
-	patch := proto.CloneOf(given)
-	patch.Retry = mergedRetry(stored, given.GetRetry())
-	if every := patch.Schedule.GetEvery(); every.GetStart() != nil && !c.IsSet("anchor") && !c.IsSet("start") {
-		// Without an anchor, the server would align the schedule to the start that was kept.
-		every.Anchor = stored.GetSchedule().GetEvery().GetAnchor()
-	}
-	paths := maps.Clone(named)
+	paths := slices.Clone(named)
 	for _, text := range c.StringSlice("clear") {
 		field, path := clearedPath(text)
-		if named[field] {
+		if slices.Contains(named, field) || slices.Contains(named, path) {
 			return nil, c.Usagef("--clear: %s cannot be both set and cleared", field)
 		}
-		paths[path] = true
+		paths = append(paths, path)
 	}
 	if len(paths) == 0 {
 		return nil, c.Usagef("nothing to change")
 	}
 	return &carillonv1.UpdateJobRequest{
-		Id: c.Args().First(), Tenant: c.Tenant, Job: patch, ExpectedVersion: cmp.Or(c.Uint64("expected-version"), stored.GetVersion()),
-		UpdateMask: &fieldmaskpb.FieldMask{Paths: slices.Sorted(maps.Keys(paths))},
+		Id: c.Args().First(), Tenant: c.Tenant, Job: given, ExpectedVersion: cmp.Or(c.Uint64("expected-version"), stored.GetVersion()),
+		UpdateMask: &fieldmaskpb.FieldMask{Paths: paths},
 	}, nil
 }
 
@@ -136,15 +116,4 @@ func clearedPath(text string) (field, path string) {
 		return field, field + "." + strings.ReplaceAll(rest, "-", "_")
 	}
 	return field, field
-}
-
-// mergedRetry returns the job's own policy with the settings of given, or nil if given is.
-func mergedRetry(stored *carillonv1.Job, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
-	switch {
-	case given == nil:
-		return nil
-	case stored.GetOwnRetry() != nil:
-		return retry.Merge(stored.OwnRetry, given)
-	}
-	return retry.MergeFilled(stored.GetRetry(), given) // from a server whose queues have no policies
 }

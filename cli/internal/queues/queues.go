@@ -2,7 +2,6 @@
 package queues
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,9 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/pauses"
 	"github.com/carillon-scheduler/carillon/cli/internal/poll"
-	"github.com/carillon-scheduler/carillon/cli/internal/retry"
 	"github.com/carillon-scheduler/carillon/cli/internal/settings"
-	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -120,6 +117,7 @@ func Command() *cmd.Command {
 			},
 			{
 				Name: "delete", Usage: "Delete a queue's settings but keep its jobs", ArgsUsage: "NAME",
+				Description: "A paused queue is refused, because its work would start. Resume it first.",
 				Examples: `# Return the mail queue to the default settings.
 					carillon queues delete mail`,
 				Flags:  []flags.Flag{flags.ExpectedVersion},
@@ -205,39 +203,12 @@ func updateQueue(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	if patch.Retry != nil && !slices.Contains(c.StringSlice("clear"), "retry") {
-		return settings.WithCreateHint(c, "queues", changeRetry(ctx, c, patch, mask))
-	}
 	return settings.WithCreateHint(c, "queues", changeQueue(ctx, c, patch, mask))
 }
 
-// maxUpdateTries is how often changeRetry reads the queue, if someone else keeps changing it at the same moment.
-const maxUpdateTries = 5
-
-// changeRetry is changeQueue for a patch with part of a retry policy. The server replaces a policy as a whole, so it adds the stored
-// values and makes the update conditional on the version that it read.
-func changeRetry(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask) error {
-	given, expected := patch.Retry, c.Uint64("expected-version")
-	for try := 1; ; try++ {
-		stored, err := c.Client.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: c.Args().First()})
-		if err != nil {
-			return err
-		}
-		patch.Retry = retry.MergeFilled(stored.GetRetry(), given)
-		err = changeVersion(ctx, c, patch, mask, cmp.Or(expected, stored.GetVersion()))
-		if !errors.Is(err, client.ErrVersionConflict) || expected != 0 || try == maxUpdateTries {
-			return err
-		}
-	}
-}
-
 func changeQueue(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask) error {
-	return changeVersion(ctx, c, patch, mask, c.Uint64("expected-version"))
-}
-
-func changeVersion(ctx context.Context, c *cmd.Call, patch *carillonv1.QueuePatch, mask *fieldmaskpb.FieldMask, version uint64) error {
 	res, err := c.Client.UpdateQueue(ctx, &carillonv1.UpdateQueueRequest{
-		Name: c.Args().First(), Queue: patch, UpdateMask: mask, ExpectedVersion: version,
+		Name: c.Args().First(), Queue: patch, UpdateMask: mask, ExpectedVersion: c.Uint64("expected-version"),
 	})
 	if err != nil {
 		return err

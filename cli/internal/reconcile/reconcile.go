@@ -92,7 +92,7 @@ func reconcileRequest(c *cmd.Call) (req *carillonv1.ReconcileRequest, err error)
 	if req.From, err = flags.ReadTime(c.Context, "from"); err != nil {
 		return nil, err
 	}
-	if req.To, err = flags.ReadTime(c.Context, "to"); err != nil {
+	if req.To, err = flags.ReadEnd(c.Context, "to"); err != nil {
 		return nil, err
 	}
 	req.StuckAfter, err = flags.ReadDuration(c.Context, "stuck-after")

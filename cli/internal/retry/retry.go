@@ -4,7 +4,6 @@ package retry
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
@@ -77,15 +76,6 @@ func Merge(base, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
 	proto.Merge(merged, base)
 	for field, value := range given.ProtoReflect().Range {
 		merged.ProtoReflect().Set(field, value)
-	}
-	return merged
-}
-
-// MergeFilled is Merge for a base whose defaults a server has filled in. A default maximum delay keeps following the first delay.
-func MergeFilled(base, given *carillonv1.RetryPolicy) *carillonv1.RetryPolicy {
-	merged := Merge(base, given)
-	if given.FirstDelay != nil && given.MaxDelay == nil && base.GetMaxDelay().AsDuration() == max(time.Hour, base.GetFirstDelay().AsDuration()) {
-		merged.MaxDelay = nil
 	}
 	return merged
 }

@@ -36,7 +36,7 @@ func Flags() []flags.Flag {
 		flags.String("exclude-weekdays", "Do not run on these `DAYS`, such as SAT,SUN").In(when).AllowEmpty().Sets("schedule.cron.exclude.weekdays"),
 		flags.Strings("exclude-cron", "Do not run at times that match this cron `EXPRESSION`; repeatable").In(when).Sets("schedule.cron.exclude.lines"),
 		flags.Time("start", "Do not run before this `TIME`").In(when).Sets("schedule.every.start", "schedule.cron.start"),
-		flags.Time("end", "Do not run after this `TIME`").In(when).Sets("schedule.every.end", "schedule.cron.end"),
+		flags.Time("end", "Do not run after this `TIME`; a date includes that whole day").In(when).Sets("schedule.every.end", "schedule.cron.end"),
 		flags.Uint64("max-runs", "Stop after `N` occurrences").
 			DefaultText("no limit").In(when).Sets("schedule.every.max_runs", "schedule.cron.max_runs"),
 		flags.String("spread", "Jitter: delay every run by a fixed offset of up to this `DURATION`, derived from the job ID").
@@ -59,7 +59,7 @@ var flagsOfKind = []struct {
 	{[]string{"every", "cron"}, []string{"start", "end", "max-runs", "spread", "max-fires-per-day"}},
 }
 
-// Read builds a schedule from the flags, or returns nil if no schedule flag is set. If was is a schedule of the same kind,
+// Read builds a schedule from the flags, or returns nil if no schedule flag is set. If was is a recurring schedule,
 // it supplies the values of the flags that are not set.
 func Read(c *cli.Context, was *carillonv1.Schedule) (*carillonv1.Schedule, error) {
 	kind := ""
@@ -134,37 +134,33 @@ func kindOf(c *cli.Context, was *carillonv1.Schedule) string {
 	return ""
 }
 
-// namesZone reports whether a cron expression begins with its own time zone.
-func namesZone(line string) bool {
-	translated, err := cron.Translate(line, cron.DialectUnspecified)
-	return err == nil && translated.Zone != ""
-}
-
-// keep copies into s the fields of was whose flags are not set, provided that both schedules are of the same kind.
+// keep copies into s the fields of was whose flags are not set, as far as the kinds of both schedules have them.
 func keep(c *cli.Context, s, was *carillonv1.Schedule) {
 	unset := func(flag string, fill func()) {
 		if !c.IsSet(flag) {
 			fill()
 		}
 	}
+	keepBounds := func(start, end **timestamppb.Timestamp, maxRuns *uint64) {
+		e, x := was.GetEvery(), was.GetCron()
+		unset("start", func() { *start = cmp.Or(e.GetStart(), x.GetStart()) })
+		unset("end", func() { *end = cmp.Or(e.GetEnd(), x.GetEnd()) })
+		unset("max-runs", func() { *maxRuns = cmp.Or(e.GetMaxRuns(), x.GetMaxRuns()) })
+	}
 	switch e, x := s.GetEvery(), s.GetCron(); {
-	case e != nil && was.GetEvery() != nil:
-		old := was.GetEvery()
-		unset("every", func() { e.Interval = old.Interval })
-		unset("start", func() { e.Start = old.Start })
-		unset("end", func() { e.End = old.End })
-		unset("max-runs", func() { e.MaxRuns = old.MaxRuns })
-	case x != nil && was.GetCron() != nil:
-		old := was.GetCron()
+	case e != nil:
+		keepBounds(&e.Start, &e.End, &e.MaxRuns)
+		unset("every", func() { e.Interval = was.GetEvery().GetInterval() })
+		unset("anchor", func() { e.Anchor = was.GetEvery().GetAnchor() })
+	case x != nil:
+		keepBounds(&x.Start, &x.End, &x.MaxRuns)
+		old := cmp.Or(was.GetCron(), &carillonv1.Cron{})
 		unset("cron", func() { x.Lines = old.Lines })
-		if !slices.ContainsFunc(x.Lines, namesZone) {
+		if !slices.ContainsFunc(x.Lines, cron.NamesZone) {
 			unset("zone", func() { x.Zone = old.Zone })
 		}
 		unset("gap", func() { x.Gap = old.Gap })
 		unset("repeat", func() { x.Repeat = old.Repeat })
-		unset("start", func() { x.Start = old.Start })
-		unset("end", func() { x.End = old.End })
-		unset("max-runs", func() { x.MaxRuns = old.MaxRuns })
 		if old.Exclude != nil {
 			if x.Exclude == nil {
 				x.Exclude = &carillonv1.Exclusions{}
@@ -176,8 +172,8 @@ func keep(c *cli.Context, s, was *carillonv1.Schedule) {
 	default:
 		return
 	}
-	unset("spread", func() { s.Spread = was.Spread })
-	unset("max-fires-per-day", func() { s.MaxFiresPerDay = was.MaxFiresPerDay })
+	unset("spread", func() { s.Spread = was.GetSpread() })
+	unset("max-fires-per-day", func() { s.MaxFiresPerDay = was.GetMaxFiresPerDay() })
 }
 
 func everyFlags(c *cli.Context) (*carillonv1.Every, error) {
@@ -186,12 +182,14 @@ func everyFlags(c *cli.Context) (*carillonv1.Every, error) {
 		return nil, err
 	}
 	e := &carillonv1.Every{Interval: interval, MaxRuns: c.Uint64("max-runs")}
-	for name, field := range map[string]**timestamppb.Timestamp{"anchor": &e.Anchor, "start": &e.Start, "end": &e.End} {
-		if *field, err = flags.ReadTime(c, name); err != nil {
-			return nil, err
-		}
+	if e.Anchor, err = flags.ReadTime(c, "anchor"); err != nil {
+		return nil, err
 	}
-	return e, nil
+	if e.Start, err = flags.ReadTime(c, "start"); err != nil {
+		return nil, err
+	}
+	e.End, err = flags.ReadEnd(c, "end")
+	return e, err
 }
 
 // cronFlags reads a cron schedule. zone is the time zone of a local --start or --end.
@@ -220,6 +218,6 @@ func cronFlags(c *cli.Context, zone string) (*carillonv1.Cron, error) {
 	if out.Start, err = flags.ReadLocalTime(c, "start", zone, userinput.ParseTime); err != nil {
 		return nil, err
 	}
-	out.End, err = flags.ReadLocalTime(c, "end", zone, userinput.ParseTime)
+	out.End, err = flags.ReadLocalTime(c, "end", zone, userinput.ParseEnd)
 	return out, err
 }

@@ -101,10 +101,6 @@ func scheduleOfJob(ctx context.Context, c *cmd.Call, req *carillonv1.PreviewSche
 	if req.Schedule == nil {
 		req.Schedule = job.GetSchedule()
 	}
-	if every := req.Schedule.GetEvery(); every != nil && every.Anchor == nil {
-		// Keep the anchor, as an update would.
-		every.Anchor = job.GetSchedule().GetEvery().GetAnchor()
-	}
 	return nil
 }
 

@@ -45,8 +45,8 @@ func ReadRate(c *cli.Context, name string) (any, error) {
 	return rate, nil
 }
 
-// ReadPatch fills patch from the flags in list, and returns the mask of those of fields that are set or cleared. --clear accepts the
-// name of a field or of its flag. A field with several flags can be cleared only as a whole.
+// ReadPatch fills patch from the flags in list, and returns the mask of what they set or clear. --clear accepts the
+// name of one of fields or of its flag. A field with several flags can be cleared only as a whole.
 func ReadPatch(c *cli.Context, patch proto.Message, list []flags.Flag, fields ...string) (*fieldmaskpb.FieldMask, error) {
 	if err := flags.Fill(c, patch, list); err != nil {
 		return nil, err
@@ -55,13 +55,10 @@ func ReadPatch(c *cli.Context, patch proto.Message, list []flags.Flag, fields ..
 	for _, f := range list {
 		flagsOf[f.Field()] = append(flagsOf[f.Field()], f.Name)
 	}
-	mask, known := &fieldmaskpb.FieldMask{}, make([]string, len(fields))
+	mask, known := &fieldmaskpb.FieldMask{Paths: flags.MaskOf(c, patch, list)}, make([]string, len(fields))
 	for i, field := range fields {
 		if known[i] = flagsOf[field][0]; len(flagsOf[field]) > 1 {
 			known[i] = strings.ReplaceAll(field, "_", "-")
-		}
-		if slices.ContainsFunc(flagsOf[field], c.IsSet) {
-			mask.Paths = append(mask.Paths, field)
 		}
 	}
 	for _, name := range c.StringSlice("clear") {

@@ -56,7 +56,7 @@ func (tr *Triggers) Trigger(c *storagev1.TriggerJob) result.Result {
 	t := tr.template(c, j)
 	if t == nil {
 		return result.Result{Refusal: result.Refuse(result.FailedPrecondition,
-			"the one-shot job is in progress; it can be triggered only before it fires or after it ends")}
+			"the one-shot job is in progress; it can be triggered only after it ends")}
 	}
 	if r := keyRefusal(j, t, "id", "triggered"); r != nil {
 		return result.Result{Refusal: r}

@@ -114,6 +114,19 @@ func RecordedUpdate(r rows.Reader, tenant, jobID, key string, hash []byte) *stor
 	return rec.Job
 }
 
+// TriggerRunsTwice reports whether a trigger is new, and its job is a one-shot job that has yet to fire.
+func TriggerRunsTwice(r rows.Reader, tenant, jobID, discriminator string) bool {
+	j := rows.ReadJob(r, tenant, jobID)
+	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || j.Sequence != nil {
+		return false // the state machine refuses the trigger
+	}
+	if !series.IsOneShot(j) || search.TemplateOf(r, tenant, jobID, j) == nil {
+		return false
+	}
+	_, isRetry := r.Get(keys.Record(keys.MethodTrigger, tenant, jobID, discriminator))
+	return !isRetry
+}
+
 // MonitoredJob is a recurring job that has MonitorLabel.
 type MonitoredJob struct {
 	Tenant, JobID, Queue string

@@ -269,12 +269,12 @@ func callWorkers(c *checker) {
 
 func callWorkflows(c *checker) {
 	c.ok("POST /v1/jobs", `{"queue": "flows", "sequenceKey": "k", "sequenceOnFailure": "SEQUENCE_ON_FAILURE_CONTINUE"}`)
-	c.ok("POST /v1/jobs", `{"id": "flow", "queue": "flows", "schedule": {"delay": "3600s"},
+	c.ok("POST /v1/jobs", `{"id": "flow", "queue": "flows", "schedule": {"every": {"interval": "3600s"}},
 		"steps": [{"name": "a", "payloadJson": {"n": 1}}, {"name": "b", "after": ["a"], "forEach": "a", "when": "STEP_CONDITION_ALWAYS"}]}`)
 	c.ok("GET /v1/jobs/flow?payloadFormat=PAYLOAD_FORMAT_JSON", "")
 	run := decode[struct{ ExecutionID string }](c.t, c.ok("POST /v1/jobs/flow/trigger", ""))
 	c.ok("GET /v1/executions/"+url.PathEscape(run.ExecutionID)+"/steps?step=a", "")
-	c.ok("POST /v1/jobs", `{"id": "items", "queue": "items", "schedule": {"delay": "3600s"}, "runTimeout": "3600s",
+	c.ok("POST /v1/jobs", `{"id": "items", "queue": "items", "schedule": {"every": {"interval": "3600s"}}, "runTimeout": "3600s",
 		"steps": [{"name": "a"}, {"name": "b", "after": ["a"], "when": "STEP_CONDITION_CLEANUP"}]}`)
 	c.ok("POST /v1/jobs/items/trigger", "")
 	for _, call := range [][2]string{{"/complete", `"succeeded": {}`}, {"/items", `"step": "a"`}} {

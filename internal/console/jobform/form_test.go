@@ -70,6 +70,7 @@ func TestEverySettingSurvivesTheForm(t *testing.T) {
 func TestEveryFieldOfAJobIsInTheForm(t *testing.T) {
 	covered := []string{ // left out on purpose
 		"tenant", "payload_text", "payload_json", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id",
+		"start_paused",
 	}
 	for _, f := range fields {
 		name, _, _ := strings.Cut(f.path, ".")

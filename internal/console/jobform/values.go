@@ -132,7 +132,7 @@ func parseValue(field protoreflect.FieldDescriptor, text, zone, payloadFormat st
 		return parseNumber(field, text)
 	case protoreflect.MessageKind:
 		if field.Message().Name() == "Timestamp" {
-			t, err := userinput.ParseTime(text, zone)
+			t, err := userinput.ParseTimeOf(field, text, zone)
 			if errors.Is(err, userinput.ErrNotTime) {
 				err = fmt.Errorf("%.60q is not a time such as 2030-01-31 09:00", text)
 			}

@@ -73,25 +73,32 @@ func CheckBase64(data []byte, message protoreflect.MessageDescriptor) *FieldErro
 	return err
 }
 
-// EmptyFields returns the fields that a JSON object gives as null, or as an empty map or list. After decoding, these cannot be
-// told from absent fields.
-func EmptyFields(data []byte, message protoreflect.MessageDescriptor) (empty []protoreflect.FieldDescriptor) {
+// EmptyFields returns the paths, in JSON names, of the members of a JSON object that left no value in m when it was decoded from
+// that object: nulls, zeros, and empty texts, lists and objects.
+func EmptyFields(data []byte, m protoreflect.Message) (paths []string) {
 	start := skipSpace(data, 0)
 	if start == len(data) || data[start] != '{' {
 		return nil
 	}
-	for m := range members(data, start) {
-		key, _ := unquote(data[m.key.start:m.key.end])
-		field := fieldNamed(message, key)
-		if field == nil || holdsJSON(field) {
-			continue
-		}
-		isNull := data[m.value.start] == 'n'
-		if isNull || (field.IsMap() || field.IsList()) && skipSpace(data, m.value.start+1) == m.value.end-1 {
-			empty = append(empty, field)
+	for member := range members(data, start) {
+		key, _ := unquote(data[member.key.start:member.key.end])
+		field, value := fieldNamed(m.Descriptor(), key), data[member.value.start:member.value.end]
+		switch {
+		case field == nil || holdsJSON(field):
+		case !m.Has(field):
+			if oneof := field.ContainingOneof(); oneof == nil || oneof.IsSynthetic() {
+				paths = append(paths, field.JSONName())
+			}
+		case field.Message() == nil || field.IsMap() || field.IsList() || value[0] != '{':
+		case skipSpace(value, 1) == len(value)-1:
+			paths = append(paths, field.JSONName())
+		default:
+			for _, inner := range EmptyFields(value, m.Get(field).Message()) {
+				paths = append(paths, field.JSONName()+"."+inner)
+			}
 		}
 	}
-	return empty
+	return paths
 }
 
 // errorPosition matches the position in a protojson error. Columns are counted in characters from 1.

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -74,7 +75,16 @@ func ParseTimeOf(field protoreflect.FieldDescriptor, text, zone string) (time.Ti
 	if IsSchedule(field.ContainingMessage()) {
 		return ParseAt(text, zone)
 	}
+	if slices.Contains(rangeEnds, field.FullName()) {
+		return ParseEnd(text, zone)
+	}
 	return ParseTime(text, zone)
+}
+
+// rangeEnds lists the fields of requests that end a range of times.
+var rangeEnds = []protoreflect.FullName{
+	"carillon.v1.Cron.end", "carillon.v1.Every.end", "carillon.v1.BackfillJobRequest.to", "carillon.v1.ListOccurrencesRequest.to",
+	"carillon.v1.ListUpcomingRunsRequest.until", "carillon.v1.ReconcileRequest.to",
 }
 
 func canonicalEnum(enum protoreflect.EnumDescriptor, text string) (string, error) {

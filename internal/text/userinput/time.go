@@ -50,6 +50,30 @@ func ParseTime(text, zone string) (time.Time, error) {
 	return inZone(text, t, cmp.Or(ownZone, zone))
 }
 
+// ParseEnd is ParseTime for the inclusive end of a range, where a date means the last millisecond of that day.
+func ParseEnd(text, zone string) (time.Time, error) {
+	var parts []string
+	if len(text) <= maxValueBytes {
+		parts = timeText.FindStringSubmatch(strings.TrimSpace(text))
+	}
+	if parts == nil || parts[2] != "" {
+		return ParseTime(text, zone)
+	}
+	// Daylight saving time can skip or repeat midnight, but not noon.
+	noon, err := ParseTime(parts[1]+" 12:00"+strings.TrimPrefix(parts[0], parts[1]), zone)
+	if err != nil {
+		_, asWritten := ParseTime(text, zone)
+		return time.Time{}, cmp.Or(asWritten, err)
+	}
+	in, err := loadZone(text, cmp.Or(parts[6]+parts[7], zone))
+	if err != nil {
+		return time.Time{}, err
+	}
+	local, _ := in.Local(noon)
+	nextDay, _ := in.Instants(local + 12*60*60)
+	return withOffset(nextDay.Add(-time.Millisecond), in), nil
+}
+
 // ParseAt parses the time of a one-shot schedule. There, zone has no other purpose, so an offset that contradicts it is an error.
 func ParseAt(text, zone string) (time.Time, error) {
 	t, err := ParseTime(text, zone)

@@ -119,7 +119,7 @@ func describeUpdate(mask *fieldmaskpb.FieldMask, patch proto.Message) string {
 
 func updatedFields(mask *fieldmaskpb.FieldMask, patch proto.Message) []string {
 	var ignored validate.Violations // the handler reports them
-	return ignored.Mask("", mask, patch.ProtoReflect())
+	return ignored.Mask("", mask, patch.ProtoReflect()).Fields
 }
 
 // describeRequeueChanges names the fields that a requeue replaces, followed by a space, or returns "".

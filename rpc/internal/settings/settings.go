@@ -50,7 +50,7 @@ func GetForUpdate[S stored](
 // loses a race with another writer.
 func Replace[S stored](
 	ctx context.Context, name string, expected uint64, get func(context.Context, string) (S, error),
-	put func(context.Context, S, uint64) (S, error), change func(S) S,
+	put func(context.Context, S, uint64) (S, error), change func(S) (S, error),
 ) (S, error) {
 	var none S
 	var err error
@@ -63,7 +63,10 @@ func Replace[S stored](
 			return none, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.Aborted, Message: "expected_version is not the current version", Version: version}}
 		}
 		var now S
-		now, err = put(ctx, change(current), current.GetVersion())
+		if now, err = change(current); err != nil {
+			return none, err
+		}
+		now, err = put(ctx, now, current.GetVersion())
 		isRace := propose.RefusedWith(err, fsm.Aborted) || current.GetVersion() == 0 && Exists(err)
 		if expected != 0 || !isRace {
 			return now, err

@@ -55,6 +55,9 @@ func translateLines(v *validate.Violations, c *carillonv1.Cron) cronLines {
 		default:
 			out.zone, out.interval = zone, t.Interval
 		}
+		if t.Ambiguity != "" {
+			v.AddIfNew(linePath(i), "is ambiguous: %s", t.Ambiguity)
+		}
 		if t.Warning != "" {
 			v.Warn(warnCronDialect, "%s", t.Warning)
 		}
@@ -66,21 +69,18 @@ func translateLines(v *validate.Violations, c *carillonv1.Cron) cronLines {
 func linePath(i int) string { return fmt.Sprintf("%slines[%d]", pathCron, i) }
 
 // translateExclusions shortens the names of days and months in a schedule's exclusions. Exclusions are always in Carillon's
-// syntax, so it warns of those that would mean something else in the dialect of the lines.
+// syntax, so it refuses those that would mean something else in the dialect of the lines.
 func translateExclusions(v *validate.Violations, out *storagev1.Cron, dialect carillonv1.CronDialect) {
 	if len(out.ExcludeLines) > cron.MaxExcludedLines || len(out.ExcludeWeekdays) > cron.MaxTextBytes {
 		return // compiling rejects it
 	}
-	const remedy = "exclusions are read in Carillon's syntax whatever the dialect is, so 0 and 7 are Sunday and 1 is Monday in %.80q; " +
-		"write the days by name"
-	isAmbiguous := func(line string) bool {
-		t, _ := cron.Translate(line, cron.DialectUnspecified) // compiling reports errors
-		return strings.Contains(line, "?") && t.Warning != ""
-	}
+	const remedy = "is ambiguous: exclusions are read in Carillon's syntax whatever the dialect is, so 0 and 7 are Sunday and 1 is Monday " +
+		"in %.80q; write the days by name"
 	if out.ExcludeWeekdays != "" {
 		out.ExcludeWeekdays = cron.ShortenNames(out.ExcludeWeekdays)
-		if dialect >= carillonv1.CronDialect_CRON_DIALECT_QUARTZ && isAmbiguous("0 0 0 ? * "+out.ExcludeWeekdays) {
-			v.Warn(warnCronExclusions, remedy, out.ExcludeWeekdays)
+		t, _ := cron.Translate("0 0 0 ? * "+out.ExcludeWeekdays, cron.DialectUnspecified) // compiling reports errors
+		if dialect >= carillonv1.CronDialect_CRON_DIALECT_QUARTZ && t.Ambiguity != "" {
+			v.AddIfNew(pathCron+"exclude.weekdays", remedy, out.ExcludeWeekdays)
 		}
 	}
 	for i, line := range out.ExcludeLines {
@@ -88,11 +88,14 @@ func translateExclusions(v *validate.Violations, out *storagev1.Cron, dialect ca
 			continue
 		}
 		out.ExcludeLines = convert.WithElement(out.ExcludeLines, i, cron.ShortenNames(line))
+		path := fmt.Sprintf("%sexclude.lines[%d]", pathCron, i)
 		switch t, _ := cron.Translate(line, cron.DialectUnspecified); {
-		case dialect == carillonv1.CronDialect_CRON_DIALECT_STANDARD || t.Warning == "":
-		case isAmbiguous(line):
-			v.Warn(warnCronExclusions, remedy, line)
-		default:
+		case dialect == carillonv1.CronDialect_CRON_DIALECT_STANDARD:
+		case t.Ambiguity != "" && strings.Contains(line, "?"):
+			v.AddIfNew(path, remedy, line)
+		case t.Ambiguity != "":
+			v.AddIfNew(path, "is ambiguous: %s", t.Ambiguity)
+		case t.Warning != "":
 			v.Warn(warnCronExclusions, "in the exclusions, %s", t.Warning)
 		}
 	}

@@ -24,12 +24,14 @@ func TestCronIsStoredInTheCanonicalFormOfTheFirstRelease(t *testing.T) {
 		return &storagev1.Schedule{Cron: &storagev1.Cron{Lines: []string{"0 9 * * *"}, Zone: "UTC", ExcludeWeekdays: stored}}
 	}
 	for _, c := range []struct {
-		cron    *carillonv1.Cron
-		want    *storagev1.Schedule
+		cron *carillonv1.Cron
+		want *storagev1.Schedule
+		// warning is the code of a warning, or the field for which a new request is refused.
 		warning string
 	}{
 		{cronIn(0, "0 9 * * SAT,SUN"), inUTC("0 9 * * */6"), ""},
-		{cronIn(0, "0 15 10 ? * 2-6"), inUTC("15 10 * * 2-6"), warnCronDialect},
+		{cronIn(0, "0 15 10 ? * 2-6"), inUTC("15 10 * * 2-6"), pathCron + "lines[0]"},
+		{cronIn(0, "0 0 13 * FRI"), inUTC("0 0 13 * 5"), warnCronDialect},
 		{cronIn(standard, "0 15 10 ? * 2-6"), inUTC("15 10 * * 2-6"), ""},
 		{cronIn(quartz, "0 15 10 ? * 2-6"), inUTC("15 10 * * 1-5"), ""},
 		{cronIn(eventBridge, "0 12 * * ? *"), inUTC("0 12 * * *"), ""},
@@ -39,7 +41,8 @@ func TestCronIsStoredInTheCanonicalFormOfTheFirstRelease(t *testing.T) {
 		{&carillonv1.Cron{Lines: []string{"rate(5 minutes)"}, MaxRuns: 3}, &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 300_000, MaxRuns: 3}}, ""},
 		{cronIn(0, "TZ=Asia/Tokyo @every 90s"), &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 90_000}}, warnIntervalZone},
 		{&carillonv1.Cron{Lines: []string{"0 9 * * *"}, Exclude: &carillonv1.Exclusions{Weekdays: "sat,Sunday"}}, excluding("sat,SUN"), ""},
-		{&carillonv1.Cron{Lines: []string{"0 0 9 * * ?"}, Dialect: quartz, Exclude: &carillonv1.Exclusions{Weekdays: "1"}}, excluding("1"), warnCronExclusions},
+		{&carillonv1.Cron{Lines: []string{"0 0 9 * * ?"}, Dialect: quartz, Exclude: &carillonv1.Exclusions{Weekdays: "1"}}, excluding("1"),
+			pathCron + "exclude.weekdays"},
 	} {
 		var v validate.Violations
 		request := proto.CloneOf(c.cron)
@@ -47,6 +50,9 @@ func TestCronIsStoredInTheCanonicalFormOfTheFirstRelease(t *testing.T) {
 		var codes []string
 		for _, w := range v.Warnings {
 			codes = append(codes, w.Code)
+		}
+		for _, violation := range v.TakeIfNew() {
+			codes = append(codes, violation.Field)
 		}
 		if v.Err() != nil || !proto.Equal(got, c.want) || !slices.Equal(codes, strings.Fields(c.warning)) || !proto.Equal(request, c.cron) {
 			t.Errorf("%v: %v, warnings %q, error %v; want %v, %q", c.cron, got, codes, v.Err(), c.want, c.warning)

@@ -192,7 +192,7 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 	if err := v.Err(); err != nil {
 		return http.StatusBadRequest, err
 	}
-	return http.StatusBadRequest, rt.explainEmptyFields(r.Context(), body, m)
+	return http.StatusBadRequest, rt.maskEmptyFields(body, m)
 }
 
 // readBody reads a body where the binding has one. An absent body is an empty message.
@@ -321,7 +321,7 @@ func parseScalar(field protoreflect.FieldDescriptor, text string, v *validate.Vi
 			}
 			return protoreflect.ValueOfMessage(durationpb.New(d).ProtoReflect()), err == nil
 		}
-		t, err := parseQueryTime(text)
+		t, err := parseQueryTime(field, text)
 		if err == nil {
 			return protoreflect.ValueOfMessage(timestamppb.New(t).ProtoReflect()), true
 		}
@@ -331,8 +331,8 @@ func parseScalar(field protoreflect.FieldDescriptor, text string, v *validate.Vi
 }
 
 // parseQueryTime parses a time from a query, where the + of an offset arrives as a space unless the sender has escaped it.
-func parseQueryTime(text string) (time.Time, error) {
-	t, err := userinput.ParseTime(text, "")
+func parseQueryTime(field protoreflect.FieldDescriptor, text string) (time.Time, error) {
+	t, err := userinput.ParseTimeOf(field, text, "")
 	if at := strings.LastIndexByte(text, ' '); err != nil && at >= 0 {
 		if t, err := userinput.ParseTime(text[:at]+"+"+text[at+1:], ""); err == nil {
 			return t, nil

@@ -1,8 +1,6 @@
 package transport
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -11,53 +9,39 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
-	"github.com/carillon-scheduler/carillon/rpc/internal/call"
+	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
 // unclearable lists the fields that no update mask can reset.
 var unclearable = []protoreflect.FullName{"carillon.v1.JobPatch.schedule", "carillon.v1.JobPatch.queue", "carillon.v1.JobPatch.state"}
 
-// explainEmptyFields tells the sender of a PATCH that null, {} and [] do not clear a field, and which update mask does. That is a
-// warning, or an error if the request would change nothing else. req was decoded from body.
-func (rt *route) explainEmptyFields(ctx context.Context, body []byte, req protoreflect.Message) error {
+// maskEmptyFields handles the empty values of a PATCH without a mask, which req, decoded from body, no longer shows. A nested one, such
+// as an end of null, resets its field. A top-level one is refused, because some clients send null for every field that they do not set.
+func (rt *route) maskEmptyFields(body []byte, req protoreflect.Message) error {
 	maskField := req.Descriptor().Fields().ByName("update_mask")
-	if maskField == nil || rt.body == nil {
+	if maskField == nil || rt.body == nil || req.Has(maskField) {
 		return nil
 	}
 	patch := req.Get(rt.body).Message()
-	updated := slices.Clone(req.Get(maskField).Message().Interface().(*fieldmaskpb.FieldMask).GetPaths())
-	if len(updated) == 0 {
-		updated = presentFields(patch)
-	}
-	var ignored []string
-	for _, field := range userinput.EmptyFields(body, patch.Descriptor()) {
-		isNamed := slices.ContainsFunc(updated, func(path string) bool {
-			first, _, _ := strings.Cut(path, ".")
-			return first == field.JSONName() || first == string(field.Name())
-		})
-		if !isNamed && !slices.Contains(unclearable, field.FullName()) {
-			ignored = append(ignored, field.JSONName())
+	var topLevel, nested, paths []string
+	for _, path := range userinput.EmptyFields(body, patch) {
+		if field := patch.Descriptor().Fields().ByJSONName(path); field == nil {
+			nested = append(nested, path)
+		} else if !slices.Contains(unclearable, field.FullName()) {
+			topLevel = append(topLevel, path)
 		}
 	}
-	if len(ignored) == 0 {
+	if len(topLevel)+len(nested) == 0 {
 		return nil
 	}
-	advice := fmt.Sprintf("null or an empty value does not clear %s; to do that, send the request with ?updateMask=%s",
-		strings.Join(ignored, ", "), strings.Join(slices.Concat(updated, ignored), ","))
-	if len(updated) == 0 {
-		return apierror.InvalidField(string(rt.body.Name()), "has no fields to update: %s", advice)
+	for _, path := range validate.PresentPaths(patch) {
+		paths = append(paths, path.String())
 	}
-	call.Warn(ctx, "empty_field_ignored", "%s", advice)
+	paths = slices.Concat(paths, nested, topLevel)
+	if len(topLevel) > 0 {
+		return apierror.InvalidField(string(rt.body.Name()), "has null or an empty value for %s; to keep what is stored, leave that out, "+
+			"and to clear it, send the request with ?updateMask=%s", strings.Join(topLevel, ", "), strings.Join(paths, ","))
+	}
+	req.Set(maskField, protoreflect.ValueOfMessage((&fieldmaskpb.FieldMask{Paths: paths}).ProtoReflect()))
 	return nil
-}
-
-// presentFields returns the JSON names of the fields that m has, in declaration order.
-func presentFields(m protoreflect.Message) (names []string) {
-	fields := m.Descriptor().Fields()
-	for i := range fields.Len() {
-		if m.Has(fields.Get(i)) {
-			names = append(names, fields.Get(i).JSONName())
-		}
-	}
-	return names
 }

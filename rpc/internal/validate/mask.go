@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
@@ -41,8 +42,9 @@ func HasSubfields(fd protoreflect.FieldDescriptor) bool {
 // resolvePath looks up a path in a patch's type. Each field may have its proto name or its JSON name. Everything after the
 // name of a map is the key, which may contain dots.
 func resolvePath(patch protoreflect.MessageDescriptor, text, patchName string) (path MaskPath, err error) {
-	for in, rest := patch, strings.TrimSpace(text); ; {
+	for in, rest := patch, text; ; {
 		name, tail, more := strings.Cut(rest, ".")
+		name = strings.TrimSpace(name)
 		fd := in.Fields().ByName(protoreflect.Name(name))
 		if fd == nil {
 			fd = in.Fields().ByJSONName(name)
@@ -68,9 +70,6 @@ func resolvePath(patch protoreflect.MessageDescriptor, text, patchName string) (
 
 // suggestNestedPaths returns a question to append to an error, if the last part of text names a nested field, or else "".
 func suggestNestedPaths(patch protoreflect.MessageDescriptor, text string) string {
-	if !allowsNestedPaths(patch) {
-		return ""
-	}
 	last := strings.TrimSpace(text[strings.LastIndex(text, ".")+1:])
 	paths := slices.DeleteFunc(pathsTo(patch, last), func(path string) bool { return !strings.Contains(path, ".") })
 	if len(paths) == 0 {
@@ -95,53 +94,103 @@ func pathsTo(in protoreflect.MessageDescriptor, name string) (paths []string) {
 	return paths
 }
 
-func allowsNestedPaths(patch protoreflect.MessageDescriptor) bool {
-	return patch == (*carillonv1.JobPatch)(nil).ProtoReflect().Descriptor()
+// Update is what a request changes. It is the same for jobs, queues and tenants.
+type Update struct {
+	// Fields are the top-level fields that change, in declaration order.
+	Fields []string
+	// Paths are the parts that change, sorted, within those fields that are not replaced as a whole.
+	Paths []MaskPath
 }
 
-// Mask returns the names of the top-level fields to update, in declaration order: those in the mask or, if it is empty, those
-// present in patch. field is the patch's path in the request.
-func (v *Violations) Mask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) []string {
-	names, _ := v.NestedMask(field, mask, patch)
-	return names
-}
-
-// NestedMask is like mask, but also returns the sorted paths within fields that are not named as a whole. Only jobs have those.
-func (v *Violations) NestedMask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) (names []string, nested []MaskPath) {
-	named, whole := map[protoreflect.Name]bool{}, map[protoreflect.Name]bool{}
-	for _, text := range mask.GetPaths() {
-		path, err := resolvePath(patch.Descriptor(), text, field)
-		if err != nil {
-			v.Add("update_mask", "names %q, %v", text, err)
-			continue
-		}
-		top := path.Fields[0].Name()
-		named[top] = true
-		switch {
-		case !path.isNested():
-			whole[top] = true
-		case !allowsNestedPaths(patch.Descriptor()):
-			v.Add("update_mask", "names %q, but %s can only be replaced as a whole", text, top)
-		case len(nested) == limits.MaxMaskPaths:
-			v.Add("update_mask", "has more than %d nested paths; replace labels or headers as a whole instead", limits.MaxMaskPaths)
-			return nil, nil
-		default:
-			nested = append(nested, path)
-		}
-	}
+// PresentPaths returns a path for each value in a patch: each entry of a map, and each field that has no fields itself. Such a mask
+// keeps everything that the patch omits.
+func PresentPaths(patch protoreflect.Message) (paths []MaskPath) {
 	fields := patch.Descriptor().Fields()
 	for i := range fields.Len() {
 		fd := fields.Get(i)
-		if named[fd.Name()] || len(mask.GetPaths()) == 0 && patch.Has(fd) {
-			names = append(names, string(fd.Name()))
+		here := []protoreflect.FieldDescriptor{fd}
+		switch {
+		case !patch.Has(fd):
+		case fd.IsMap():
+			for key := range patch.Get(fd).Map().Range {
+				paths = append(paths, MaskPath{here, key.String()})
+			}
+		case HasSubfields(fd) && !isOneShot(patch.Get(fd).Message()):
+			for _, inner := range PresentPaths(patch.Get(fd).Message()) {
+				paths = append(paths, MaskPath{slices.Concat(here, inner.Fields), inner.key})
+			}
+		default:
+			paths = append(paths, MaskPath{Fields: here})
 		}
 	}
-	if len(names) == 0 && len(v.List) == 0 {
-		v.Add(field, "has no fields to update")
+	return paths
+}
+
+// isOneShot reports whether m is a schedule with a single time, which leaves nothing of the old schedule to keep.
+func isOneShot(m protoreflect.Message) bool {
+	s, _ := m.Interface().(*carillonv1.Schedule)
+	return s.GetAt() != nil || s.GetDelay() != nil
+}
+
+// Mask resolves an update mask or, if it is empty, the values that are present in patch. field is the patch's path in the request.
+func (v *Violations) Mask(field string, mask *fieldmaskpb.FieldMask, patch protoreflect.Message) (u Update) {
+	var paths []MaskPath
+	for _, text := range mask.GetPaths() {
+		if path, err := resolvePath(patch.Descriptor(), text, field); err != nil {
+			v.Add("update_mask", "names %q, %v", text, err)
+		} else {
+			paths = append(paths, path)
+		}
 	}
-	nested = slices.DeleteFunc(nested, func(p MaskPath) bool { return whole[p.Fields[0].Name()] })
-	slices.SortFunc(nested, func(a, b MaskPath) int { return strings.Compare(a.String(), b.String()) })
-	return names, slices.CompactFunc(nested, func(a, b MaskPath) bool { return a.String() == b.String() })
+	if len(mask.GetPaths()) == 0 {
+		paths = PresentPaths(patch)
+	}
+	named, whole := map[protoreflect.Name]bool{}, map[protoreflect.Name]bool{}
+	for _, path := range paths {
+		top := path.Fields[0].Name()
+		named[top] = true
+		if path.isNested() {
+			u.Paths = append(u.Paths, path)
+		} else {
+			whole[top] = true
+		}
+	}
+	if len(u.Paths) > limits.MaxMaskPaths {
+		v.Add("update_mask", "has more than %d nested paths; replace labels or headers as a whole instead", limits.MaxMaskPaths)
+		return Update{}
+	}
+	fields := patch.Descriptor().Fields()
+	for i := range fields.Len() {
+		if name := fields.Get(i).Name(); named[name] {
+			u.Fields = append(u.Fields, string(name))
+		}
+	}
+	if len(u.Fields) == 0 && len(v.List) == 0 {
+		v.Add(field, "has no fields to update; to reset a field, name it in update_mask")
+	}
+	u.Paths = slices.DeleteFunc(u.Paths, func(p MaskPath) bool { return whole[p.Fields[0].Name()] })
+	slices.SortFunc(u.Paths, func(a, b MaskPath) int { return strings.Compare(a.String(), b.String()) })
+	u.Paths = slices.CompactFunc(u.Paths, func(a, b MaskPath) bool { return a.String() == b.String() })
+	return u
+}
+
+// Names reports whether the update has a nested path, given in proto names.
+func (u Update) Names(path string) bool {
+	return slices.ContainsFunc(u.Paths, func(p MaskPath) bool { return p.String() == path })
+}
+
+// Overlay writes the values that the update takes from patch over base, which is a patch with the stored values.
+func (u Update) Overlay(base, patch proto.Message) {
+	to, from := base.ProtoReflect(), proto.Clone(patch).ProtoReflect()
+	for _, name := range u.Fields {
+		fd := to.Descriptor().Fields().ByName(protoreflect.Name(name))
+		if !slices.ContainsFunc(u.Paths, func(p MaskPath) bool { return p.Fields[0] == fd }) {
+			MaskPath{Fields: []protoreflect.FieldDescriptor{fd}}.Copy(to, from)
+		}
+	}
+	for _, path := range u.Paths {
+		path.Copy(to, from)
+	}
 }
 
 // Copy makes the value at the path in to equal to that in from, removing it if from has none. Afterwards the two share memory.

@@ -23,6 +23,22 @@ import (
 type Violations struct {
 	List     []*carillonv1.FieldViolation
 	Warnings []call.Warning
+	// ifNew are the violations of rules that do not apply to a repeated request.
+	ifNew []*carillonv1.FieldViolation
+}
+
+// AddIfNew records a violation of a rule that an earlier release did not have. Validation continues, so that the request can be
+// hashed and recognized if it was accepted before.
+func (v *Violations) AddIfNew(field, format string, args ...any) {
+	if len(v.ifNew) < limits.MaxViolations {
+		v.ifNew = append(v.ifNew, apierror.NewViolation(field, format, args...))
+	}
+}
+
+// TakeIfNew removes the violations of AddIfNew, which Err otherwise reports, and returns them.
+func (v *Violations) TakeIfNew() (taken []*carillonv1.FieldViolation) {
+	taken, v.ifNew = v.ifNew, nil
+	return taken
 }
 
 // Add records a violation.
@@ -34,10 +50,13 @@ func (v *Violations) Add(field, format string, args ...any) {
 
 // Err is nil, or an invalid_argument with a detail for each violation.
 func (v *Violations) Err() error {
-	if len(v.List) == 0 {
-		return nil
+	if len(v.List) > 0 {
+		return apierror.InvalidArgument(v.List)
 	}
-	return apierror.InvalidArgument(v.List)
+	if len(v.ifNew) > 0 {
+		return apierror.InvalidArgument(v.ifNew)
+	}
+	return nil
 }
 
 // IsNameByte reports whether c is allowed in an id or name. The separator in execution ids and the terminator in storage keys

@@ -272,6 +272,13 @@ func (s *Service) batchItem(
 func (s *Service) createOf(
 	ctx context.Context, req *carillonv1.CreateJobRequest, nowMS int64, requestID string, index int, via redirects,
 ) (*storagev1.CreateJob, error) {
+	if former, ok := withFormerEnd(req); ok {
+		if create, err := s.createOf(ctx, former, nowMS, requestID, index, via); err == nil {
+			if isRepeat, err := s.wasAccepted(ctx, create); isRepeat || err != nil {
+				return create, err
+			}
+		}
+	}
 	var v validate.Violations
 	create := s.jobDefinition(&v, req.GetJob(), nowMS)
 	if create != nil {
@@ -280,6 +287,7 @@ func (s *Service) createOf(
 	key := req.GetIdempotencyKey()
 	v.Key("idempotency_key", key)
 	deadlineMS := v.Instant("create_before", req.GetCreateBefore(), nowMS)
+	ifNew := v.TakeIfNew()
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
@@ -301,7 +309,7 @@ func (s *Service) createOf(
 		return nil, err
 	}
 	s.restoreZeroDelay(create, req.Job)
-	if err := s.checkFrequencyUnlessAccepted(ctx, create, nowMS); err != nil {
+	if err := s.checkUnlessAccepted(ctx, create, ifNew, nowMS); err != nil {
 		return nil, err
 	}
 	s.warnIfKeyLimitInexact(ctx, create)

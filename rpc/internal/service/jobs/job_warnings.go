@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -16,7 +15,6 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
-	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -32,11 +30,9 @@ func inspect[T any](ctx context.Context, shards propose.Client, ref validate.Job
 type triggered struct {
 	job       *carillonv1.Job
 	stoppedBy []string
-	// isPending means that the job is a one-shot job that has yet to fire.
-	isPending bool
 }
 
-// warnOfTrigger warns if a triggered execution does not run yet, or runs in addition to another.
+// warnOfTrigger warns if a triggered execution does not run yet.
 func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, executionID string) {
 	t := inspect(ctx, s.Shards, ref, false, func(r fsm.Reader) (t triggered) {
 		view, ok := fsm.GetJob(r, ref.Tenant, ref.ID)
@@ -44,8 +40,6 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 			return t
 		}
 		t.job, t.stoppedBy = jobOf(&view), fsm.NewStops(r, ref.Tenant).Of(view.Job)
-		// A one-shot job that was paused before it fired has no execution.
-		t.isPending = !timetable.IsRecurring(t.job.Schedule) && (view.NextMS != 0 || view.Execution == nil && view.Job.Template != nil)
 		return t
 	})
 	if t.job == nil || !guard.CallerOf(ctx).MayRead(ref.Tenant, cmp.Or(t.job.Queue, access.All)) {
@@ -60,11 +54,6 @@ func (s *Service) warnOfTrigger(ctx context.Context, ref validate.JobRef, execut
 	}
 	if len(until) > 0 {
 		call.WarnOfState(ctx, "job_paused", "job %q is paused, so the triggered execution does not run until %s", ref.ID, strings.Join(until, " and "))
-	}
-	if t.isPending {
-		call.WarnOfState(ctx, "job_pending", "one-shot job %q is still scheduled for %s, so it runs twice; "+
-			"to run it early instead, cancel execution %s and update the job's schedule (jobs update --in 0s)",
-			ref.ID, t.job.Schedule.GetAt().AsTime().Format(time.RFC3339), executionID)
 	}
 }
 

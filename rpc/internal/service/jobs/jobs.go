@@ -42,8 +42,7 @@ func (s *Service) GetJob(ctx context.Context, req *carillonv1.GetJobRequest) (*c
 // jobUpdate is an update in API form whose mask has been resolved.
 type jobUpdate struct {
 	ref validate.JobRef
-	// fields are the top-level fields of patch that the update changes.
-	fields          []string
+	validate.Update
 	patch           *carillonv1.JobPatch
 	key             string
 	expectedVersion uint64
@@ -53,42 +52,41 @@ type jobUpdate struct {
 
 func (s *Service) UpdateJob(ctx context.Context, req *carillonv1.UpdateJobRequest) (*carillonv1.UpdateJobResponse, error) {
 	var v validate.Violations
-	u := &nestedUpdate{jobUpdate: jobUpdate{
-		ref: v.Job(req.Id, req.Tenant), patch: req.Job, key: req.IdempotencyKey, expectedVersion: req.ExpectedVersion,
-	}}
+	u := jobUpdate{ref: v.Job(req.Id, req.Tenant), patch: req.Job, key: req.IdempotencyKey, expectedVersion: req.ExpectedVersion}
 	v.Key("idempotency_key", req.IdempotencyKey)
 	if req.Job == nil {
 		v.Add("job", "is required")
 		return nil, v.Err()
 	}
-	if u.fields, u.paths = v.NestedMask("job", req.UpdateMask, req.Job.ProtoReflect()); len(v.List) > 0 {
-		if len(u.paths) == 0 {
+	if u.Update = v.Mask("job", req.UpdateMask, req.Job.ProtoReflect()); len(v.List) > 0 {
+		if len(u.Paths) == 0 {
 			// Report the faults in the values too.
-			_, err := s.updateOf(ctx, &v, &u.jobUpdate)
+			_, err := s.updateOf(ctx, &v, &u)
 			return nil, err
 		}
 		return nil, v.Err()
 	}
-	var before, job *carillonv1.Job
-	if u.mayReset() {
-		before = inspect(ctx, s.Shards, u.ref, false, func(r fsm.Reader) *carillonv1.Job { return readLiveJob(r, u.ref) })
-	}
+	var job *carillonv1.Job
 	var err error
-	if len(u.paths) > 0 {
+	if len(u.Paths) > 0 {
 		job, err = s.updateNested(ctx, u)
 	} else {
-		job, err = s.applyUpdate(ctx, &u.jobUpdate)
+		job, err = s.applyUpdate(ctx, &u)
+	}
+	if err != nil && u.key != "" {
+		if first := s.formerResult(ctx, u); first != nil {
+			job, err = first, nil
+		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	warnOfResets(ctx, u.wholeValues(), before, job)
-	mayConflict := slices.ContainsFunc(u.fields, func(f string) bool { return f == "at_most_once" || f == "retry" || f == "steps" })
+	mayConflict := slices.ContainsFunc(u.Fields, func(f string) bool { return f == "at_most_once" || f == "retry" || f == "steps" })
 	if text := overriddenRetry(job.AtMostOnce, job.OwnRetry, job.Steps); text != "" && mayConflict {
 		call.Warn(ctx, "retry_unused", "%s", text)
 	}
 	s.warnIfDead(ctx, u.ref, job)
-	if slices.Contains(u.fields, "queue") && timetable.IsRecurring(job.Schedule) {
+	if slices.Contains(u.Fields, "queue") && timetable.IsRecurring(job.Schedule) {
 		s.warnOfLeftBehind(ctx, u.ref)
 	}
 	return &carillonv1.UpdateJobResponse{Job: job}, nil
@@ -123,7 +121,7 @@ func (s *Service) updateOf(ctx context.Context, v *validate.Violations, u *jobUp
 		return nil, err
 	}
 	defer done()
-	update := s.patch(v, u.patch, u.fields)
+	update := s.patch(v, u.patch, u.Fields)
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
@@ -279,6 +277,9 @@ func (s *Service) TriggerJob(ctx context.Context, req *carillonv1.TriggerJobRequ
 	if err := s.Admitter.Admit(shard, "", limits.TriggerPriority); err != nil {
 		return nil, err
 	}
+	if err := s.checkNotWaiting(ctx, ref, trigger.Discriminator); err != nil {
+		return nil, err
+	}
 	var done func(made bool)
 	trigger.OverQuota, done = s.Admitter.TakeQuota(ctx, quotaTimeout, shard, ref.Tenant, fsm.Usage{ReadyExecutions: 1})
 	cmd := call.NewCommand(ctx)
@@ -293,4 +294,17 @@ func (s *Service) TriggerJob(ctx context.Context, req *carillonv1.TriggerJobRequ
 		s.warnOfTrigger(ctx, ref, result.ExecutionID)
 	}
 	return &carillonv1.TriggerJobResponse{ExecutionId: result.ExecutionID}, nil
+}
+
+// checkNotWaiting refuses to trigger a one-shot job that has yet to fire, because it would run twice. A trigger that was accepted earlier
+// still gets its result.
+func (s *Service) checkNotWaiting(ctx context.Context, ref validate.JobRef, discriminator string) error {
+	isWaiting, err := query.OfJob(ctx, s.Shards, ref.Key(), false, func(r fsm.Reader) (bool, error) {
+		return fsm.TriggerRunsTwice(r, ref.Tenant, ref.ID, discriminator), nil
+	})
+	if err != nil || !isWaiting {
+		return err
+	}
+	return &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: "the one-shot job has not run yet, so a trigger " +
+		"would run it twice; to run it early, update its schedule (jobs update ID --in 0s), and resume it if it is paused"}}
 }

@@ -9,11 +9,11 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
-// parseLabels is labels for a job. A bad value of fsm.MonitorLabel gets only a warning, because version 0.1.0 accepts any value.
+// parseLabels is labels for a job. A bad value of fsm.MonitorLabel is refused, because it would turn the job's alert off.
 func parseLabels(v *validate.Violations, labels map[string]string) []*storagev1.KeyValue {
 	if value, ok := labels[fsm.MonitorLabel]; ok {
 		if d, err := userinput.ParseDuration(value); err != nil || d < time.Second {
-			v.Warn("label_ignored", "the label %s=%.64q has no effect; give the longest acceptable time between successes, at least 1s, such as 26h",
+			v.AddIfNew("job.labels", "has %s=%.64q; give the longest acceptable time between successes, at least 1s, such as 26h",
 				fsm.MonitorLabel, value)
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
@@ -22,23 +22,17 @@ import (
 const (
 	maskCronLines   = "schedule.cron.lines"
 	maskCronDialect = "schedule.cron.dialect"
+	maskCronZone    = "schedule.cron.zone"
 )
 
-// nestedUpdate is an update whose mask names parts of the schedule, the retry policy, the labels or the headers. The state
-// machine replaces each of these as a whole, so the update is merged with the stored job and made conditional on its version.
-type nestedUpdate struct {
-	jobUpdate
-	paths []validate.MaskPath
-}
-
-func (u *nestedUpdate) names(path string) bool {
-	return slices.ContainsFunc(u.paths, func(p validate.MaskPath) bool { return p.String() == path })
-}
+// An update that names parts of the schedule, the retry policy, the labels or the headers is nested. The state machine replaces each
+// of these as a whole, so such an update is merged with the stored job and made conditional on its version.
 
 // updateNested applies an update with nested paths. It merges again if the job changes in between.
-func (s *Service) updateNested(ctx context.Context, u *nestedUpdate) (job *carillonv1.Job, err error) {
-	if u.names(maskCronDialect) && !u.names(maskCronLines) {
-		return nil, apierror.InvalidField("update_mask", "names %s without %s; the stored lines are already in Carillon's syntax", maskCronDialect, maskCronLines)
+func (s *Service) updateNested(ctx context.Context, u jobUpdate) (job *carillonv1.Job, err error) {
+	if u.Names(maskCronDialect) && !u.Names(maskCronLines) {
+		return nil, apierror.InvalidField("update_mask", "names %s without %s; the stored lines are already in Carillon's syntax",
+			maskCronDialect, maskCronLines)
 	}
 	if u.hash, err = u.hashOfRequest(); err != nil {
 		return nil, err
@@ -51,7 +45,7 @@ func (s *Service) updateNested(ctx context.Context, u *nestedUpdate) (job *caril
 	return nil, propose.KeepsChanging(err)
 }
 
-func (s *Service) tryNested(ctx context.Context, u *nestedUpdate) (*carillonv1.Job, error) {
+func (s *Service) tryNested(ctx context.Context, u jobUpdate) (*carillonv1.Job, error) {
 	var recorded *storagev1.Job
 	stored, err := query.OfJob(ctx, s.Shards, u.ref.Key(), false, func(r fsm.Reader) (*carillonv1.Job, error) {
 		recorded = fsm.RecordedUpdate(r, u.ref.Tenant, u.ref.ID, recordKeyOf("update", u.key), u.hash)
@@ -70,9 +64,8 @@ func (s *Service) tryNested(ctx context.Context, u *nestedUpdate) (*carillonv1.J
 			Code: fsm.Aborted, Message: fmt.Sprintf("the job is at version %d", stored.Version), Version: stored.Version,
 		}}
 	}
-	whole := u.jobUpdate
-	whole.patch, whole.expectedVersion = u.merge(stored), stored.Version
-	return s.applyUpdate(ctx, &whole)
+	u.patch, u.expectedVersion = u.merge(stored), stored.Version
+	return s.applyUpdate(ctx, &u)
 }
 
 // readLiveJob returns a job without its payload, or nil if it is missing or deleted.
@@ -85,44 +78,50 @@ func readLiveJob(r fsm.Reader, ref validate.JobRef) *carillonv1.Job {
 }
 
 // merge returns the request's patch, in which each field with nested paths has the stored value except at those paths.
-func (u *nestedUpdate) merge(stored *carillonv1.Job) *carillonv1.JobPatch {
-	base := &carillonv1.JobPatch{Schedule: stored.Schedule, Retry: stored.OwnRetry, Labels: stored.Labels, Headers: stored.Headers}
+func (u *jobUpdate) merge(stored *carillonv1.Job) *carillonv1.JobPatch {
+	base := proto.CloneOf(&carillonv1.JobPatch{
+		Schedule: stored.Schedule, Retry: stored.OwnRetry, Labels: stored.Labels, Headers: stored.Headers,
+	})
+	changeKind(base.Schedule, u.patch.Schedule, u.Update)
 	if c := base.Schedule.GetCron(); c != nil {
-		c.Dialect = carillonv1.CronDialect_CRON_DIALECT_STANDARD
-		if c.Zone == "UTC" {
-			c.Zone = "" // the default, which lets new lines name a zone of their own
+		if !u.Names("schedule.cron.exclude.lines") {
+			c.Dialect = carillonv1.CronDialect_CRON_DIALECT_STANDARD // repeat no warning about the stored lines
+		}
+		if u.Names(maskCronLines) && !u.Names(maskCronZone) && slices.ContainsFunc(u.patch.Schedule.GetCron().GetLines(), cron.NamesZone) {
+			c.Zone = ""
 		}
 	}
-	return u.overlay(proto.CloneOf(base))
+	return u.overlay(base)
 }
 
-// overlay completes base with the request's values: those at the nested paths, and the fields that are named as a whole.
-func (u *nestedUpdate) overlay(base *carillonv1.JobPatch) *carillonv1.JobPatch {
-	to, from := base.ProtoReflect(), proto.CloneOf(u.patch).ProtoReflect()
-	for _, name := range u.fields {
-		fd := to.Descriptor().Fields().ByName(protoreflect.Name(name))
-		if !slices.ContainsFunc(u.paths, func(p validate.MaskPath) bool { return p.Fields[0] == fd }) {
-			validate.MaskPath{Fields: []protoreflect.FieldDescriptor{fd}}.Copy(to, from)
-		}
+// changeKind turns a stored interval schedule into a cron schedule, or the reverse, if the update does. It keeps what the two share.
+func changeKind(stored, wanted *carillonv1.Schedule, u validate.Update) {
+	switch e, c := stored.GetEvery(), stored.GetCron(); {
+	case e != nil && wanted.GetCron() != nil && u.Names(maskCronLines):
+		stored.When = &carillonv1.Schedule_Cron{Cron: &carillonv1.Cron{Start: e.Start, End: e.End, MaxRuns: e.MaxRuns}}
+	case c != nil && wanted.GetEvery() != nil && u.Names("schedule.every.interval"):
+		stored.When = &carillonv1.Schedule_Every{Every: &carillonv1.Every{Start: c.Start, End: c.End, MaxRuns: c.MaxRuns}}
 	}
-	for _, path := range u.paths {
-		path.Copy(to, from)
-	}
+}
+
+// overlay completes base with the request's values.
+func (u *jobUpdate) overlay(base *carillonv1.JobPatch) *carillonv1.JobPatch {
+	u.Overlay(base, u.patch)
 	// Lines are always read in the dialect that they were sent with.
-	if c := base.GetSchedule().GetCron(); c != nil && u.names(maskCronLines) {
+	if c := base.GetSchedule().GetCron(); c != nil && u.Names(maskCronLines) {
 		c.Dialect = u.patch.GetSchedule().GetCron().GetDialect()
 	}
 	return base
 }
 
 // hashOfRequest hashes the mask and the values that it names. Unlike the merged update, these are the same for every retry.
-func (u *nestedUpdate) hashOfRequest() ([]byte, error) {
+func (u *jobUpdate) hashOfRequest() ([]byte, error) {
 	values, err := proto.MarshalOptions{Deterministic: true}.Marshal(u.overlay(&carillonv1.JobPatch{}))
 	if err != nil {
 		return nil, fmt.Errorf("encode the update: %w", err)
 	}
-	mask := slices.Clone(u.fields)
-	for _, path := range u.paths {
+	mask := slices.Clone(u.Fields)
+	for _, path := range u.Paths {
 		mask = append(mask, path.String())
 	}
 	return ident.HashOf("nested-update", &storagev1.UpdateJob{

@@ -15,11 +15,22 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/ident"
+	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
 func (s *Service) PutJob(ctx context.Context, req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
+	res, err := s.put(ctx, req)
+	if req.IdempotencyKey != "" && propose.RefusedWith(err, fsm.AlreadyExists) {
+		if former, ok := withFormerEnd(req); ok {
+			return s.put(ctx, former) // the key has a record, so this gets the recorded result or the same conflict
+		}
+	}
+	return res, err
+}
+
+func (s *Service) put(ctx context.Context, req *carillonv1.PutJobRequest) (*carillonv1.PutJobResponse, error) {
 	now := s.Clock.NowMS()
 	put, err := s.putOf(ctx, req, now)
 	if err != nil {
@@ -112,6 +123,7 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 	if req.MustNotExist && req.ExpectedVersion != 0 {
 		v.Add("must_not_exist", "cannot be combined with expected_version")
 	}
+	ifNew := v.TakeIfNew()
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
@@ -124,7 +136,7 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 	create.Hash = former
 	put.Hash = ident.HashOf("put", put)
 	create.OtherHash = safe
-	if err := s.checkFrequencyUnlessAccepted(ctx, create, now); err != nil {
+	if err := s.checkUnlessAccepted(ctx, create, ifNew, now); err != nil {
 		return nil, err
 	}
 	if err := s.completeCreate(ctx, create, job.GetRetry()); err != nil {
@@ -147,6 +159,9 @@ func (s *Service) planPut(ctx context.Context, ref validate.JobRef, put *storage
 	}
 	job := jobOfResult(s.Eval.Calendar, ref, &result)
 	job.Payload = put.Job.Template.Payload
+	if result.Put == storagev1.PutOutcome_PUT_OUTCOME_CREATED && put.Job.Paused {
+		job.State = carillonv1.JobState_JOB_STATE_PAUSED
+	}
 	return &carillonv1.PutJobResponse{Job: job, Outcome: putOutcomes[result.Put]}, nil
 }
 

@@ -2,12 +2,9 @@ package jobs
 
 import (
 	"cmp"
-	"context"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -42,6 +39,10 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 	c := storeJobFields(v, spec)
 	c.Tenant, c.JobId, c.Schedule = cmp.Or(spec.Tenant, limits.DefaultName), spec.Id, when
 	c.Template.Queue, c.Template.Payload = cmp.Or(spec.Queue, limits.DefaultName), payload
+	c.Paused = spec.StartPaused
+	if c.Paused && spec.UniqueKey+spec.DebounceKey != "" {
+		v.Add("job.start_paused", "cannot be combined with a unique or debounce key; pause the job's queue instead")
+	}
 	warnOfMonitoredOneShot(v, c)
 	s.payload(v, payload, spec.ContentType, spec.PayloadRef)
 	c.Template.Steps = s.parseSteps(v, spec.Steps)
@@ -69,19 +70,4 @@ func (s *Service) payload(v *validate.Violations, payload []byte, contentType, r
 	if len(payload) > 0 && ref != "" {
 		v.Add("job.payload_ref", "cannot be combined with payload; set only one of them")
 	}
-}
-
-// checkFrequencyUnlessAccepted is CheckFrequency for a create or put. If the same request was accepted before, a retry gets its
-// original result, even if the limits have been lowered since. If the shard cannot be read to find that out, the read's error is
-// returned, because a validation error would tell the caller that the job does not exist.
-func (s *Service) checkFrequencyUnlessAccepted(ctx context.Context, c *storagev1.CreateJob, nowMS int64) error {
-	tooFrequent := s.Eval.CheckFrequency(c.Schedule, nowMS)
-	if tooFrequent == nil {
-		return nil
-	}
-	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
-	if err != nil || view.Job != nil && (fsm.IsHashOf(view.Job.CreateHash, c) || fsm.IsHashOf(view.Job.PutHash, c)) {
-		return err
-	}
-	return tooFrequent
 }

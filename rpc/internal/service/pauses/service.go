@@ -133,7 +133,7 @@ func (s *Service) DeletePauseRule(
 		return nil, err
 	}
 	// The tombstone keeps the resume policy, because it may be all that a shard ever sees of the end of the pause.
-	change := func(r *storagev1.PauseRule) *storagev1.PauseRule {
+	change := func(r *storagev1.PauseRule) (*storagev1.PauseRule, error) {
 		gone := &storagev1.PauseRule{
 			Id: r.Id, Tenant: r.Tenant, Deleted: true, CreatedMs: r.CreatedMs,
 			Pause: &storagev1.Pause{Resume: r.GetPause().GetResume()},
@@ -141,7 +141,7 @@ func (s *Service) DeletePauseRule(
 		if resume != storagev1.CatchUp_CATCH_UP_UNSPECIFIED {
 			gone.Pause.Resume = resume
 		}
-		return gone
+		return gone, nil
 	}
 	_, err := settings.Replace(ctx, req.Id, req.ExpectedVersion, s.Store.PauseRule, s.Store.PutPauseRule, change)
 	pending, err := settings.Lagging(err)

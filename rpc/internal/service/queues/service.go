@@ -3,6 +3,7 @@ package queues
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -220,33 +221,35 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 		v.Add("queue", "is required")
 		return nil, v.Err()
 	}
-	fields := v.Mask("queue", req.UpdateMask, patch.ProtoReflect())
-	values := parseQueue(&v, &carillonv1.Queue{
-		Name: limits.DefaultName, Paused: patch.GetPaused(), PauseReason: patch.GetPauseReason(), PausedBy: patch.GetPausedBy(),
-		PauseUntil: patch.PauseUntil, ResumeRule: patch.GetResumeRule(), Retention: patch.Retention,
-		DeadRetention: patch.DeadRetention, Labels: patch.Labels, PriorityShares: patch.PriorityShares,
-		Concurrency: patch.GetConcurrency(), StartRate: patch.StartRate, KeyConcurrency: patch.GetKeyConcurrency(), KeyStartRate: patch.KeyStartRate,
-		Draining: patch.GetDraining(), ShedAfter: patch.ShedAfter, AttemptTimeout: patch.AttemptTimeout, Retry: patch.Retry,
-		ExactKeyLimits: patch.GetExactKeyLimits(),
-	}, s.Clock.NowMS())
-	if err := v.Finish(ctx); err != nil {
+	update := v.Mask("queue", req.UpdateMask, patch.ProtoReflect())
+	fields, nowMS := update.Fields, s.Clock.NowMS()
+	checked := &v
+	if len(update.Paths) > 0 {
+		checked = &validate.Violations{} // parts of a field can be validated only together with the stored ones
+	}
+	given := parsePatch(checked, patch, nowMS)
+	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	nowMS := s.Clock.NowMS()
-	if err := s.requireLevel(ctx, patchedQueue(&storagev1.QueueSettings{}, fields, values, nowMS)); err != nil {
+	if err := s.requireLevel(ctx, patchedQueue(&storagev1.QueueSettings{}, fields, given, nowMS)); err != nil {
 		return nil, err
 	}
 	wasExact := false
-	change := func(q *storagev1.QueueSettings) *storagev1.QueueSettings {
+	change := func(q *storagev1.QueueSettings) (*storagev1.QueueSettings, error) {
+		var v validate.Violations
+		values := parsePatch(&v, merge(s.queueOf(q), patch, update), nowMS)
+		if err := v.Finish(ctx); err != nil {
+			return nil, err
+		}
 		wasExact = q.ExactKeyLimits
-		return patchedQueue(q, fields, values, nowMS)
+		return patchedQueue(q, fields, values, nowMS), nil
 	}
-	stops := values.Paused && slices.Contains(fields, "paused") || values.Draining && slices.Contains(fields, "draining")
+	stops := patch.GetPaused() && slices.Contains(fields, "paused") || patch.GetDraining() && slices.Contains(fields, "draining")
 	if stops && req.ExpectedVersion == 0 {
 		s.warnIfUnused(ctx, req.Name)
 	}
-	setsKeyLimit := slices.Contains(fields, "key_concurrency") && values.Limits.GetKeyConcurrency() > 0 ||
-		slices.Contains(fields, "key_start_rate") && values.Limits.GetKeyRate() != nil
+	setsKeyLimit := slices.Contains(fields, "key_concurrency") && patch.GetKeyConcurrency() > 0 ||
+		slices.Contains(fields, "key_start_rate") && patch.KeyStartRate != nil
 	get := settings.GetForUpdate(s.Store.Queue, &storagev1.QueueSettings{Name: req.Name}, req.ExpectedVersion, stops)
 	wanted, err := settings.Replace(ctx, req.Name, req.ExpectedVersion, get, s.Store.PutQueue, change)
 	pending, err := settings.Lagging(err)
@@ -259,6 +262,39 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 		s.warnOfKeyLimit(ctx)
 	}
 	return &carillonv1.UpdateQueueResponse{Queue: s.queueOf(wanted), PendingShards: pending}, nil
+}
+
+// merge returns a patch that has the update's values, and the stored ones in the parts of its fields that it does not name.
+func merge(stored *carillonv1.Queue, patch *carillonv1.QueuePatch, update validate.Update) *carillonv1.QueuePatch {
+	merged := proto.CloneOf(&carillonv1.QueuePatch{
+		Labels: stored.Labels, Retry: stored.Retry, PriorityShares: stored.PriorityShares, StartRate: stored.StartRate,
+		KeyStartRate: stored.KeyStartRate,
+	})
+	// Weights and strict priority exclude each other, so choosing one of them ends the other.
+	switch shares := merged.PriorityShares; {
+	case update.Names("priority_shares.weights") && shares.GetStrict(),
+		update.Names("priority_shares.strict") && shares.GetStrict() != patch.PriorityShares.GetStrict():
+		merged.PriorityShares = nil
+	}
+	update.Overlay(merged, patch)
+	// The stored maximum must not cap a first delay that was asked for.
+	if r := merged.Retry; update.Names("retry.first_delay") && !update.Names("retry.max_delay") && r != nil &&
+		r.MaxDelay.AsDuration() < r.FirstDelay.AsDuration() {
+		r.MaxDelay = r.FirstDelay
+	}
+	return merged
+}
+
+// parsePatch validates and translates the values of a patch.
+func parsePatch(v *validate.Violations, p *carillonv1.QueuePatch, nowMS int64) *storagev1.QueueSettings {
+	return parseQueue(v, &carillonv1.Queue{
+		Name: limits.DefaultName, Paused: p.GetPaused(), PauseReason: p.GetPauseReason(), PausedBy: p.GetPausedBy(),
+		PauseUntil: p.PauseUntil, ResumeRule: p.GetResumeRule(), Retention: p.Retention,
+		DeadRetention: p.DeadRetention, Labels: p.Labels, PriorityShares: p.PriorityShares,
+		Concurrency: p.GetConcurrency(), StartRate: p.StartRate, KeyConcurrency: p.GetKeyConcurrency(), KeyStartRate: p.KeyStartRate,
+		Draining: p.GetDraining(), ShedAfter: p.ShedAfter, AttemptTimeout: p.AttemptTimeout, Retry: p.Retry,
+		ExactKeyLimits: p.GetExactKeyLimits(),
+	}, nowMS)
 }
 
 // patchedQueue returns a copy of q with the named fields taken from values.
@@ -309,7 +345,19 @@ func (s *Service) DeleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRe
 	if v.Name("name", req.Name); len(v.List) > 0 {
 		return nil, v.Err()
 	}
-	pending, err := settings.Lagging(s.Store.DeleteQueue(ctx, req.Name, settings.AnyIfZero(req.ExpectedVersion)))
+	// The deletion is conditional on the version that was read, so that it cannot undo a concurrent pause.
+	checkActive := func(q *storagev1.QueueSettings) (*storagev1.QueueSettings, error) {
+		if pausedOfQueue(q).At(s.Clock.NowMS()).Paused {
+			return nil, &shard.Refused{Refusal: &fsm.Refusal{Code: fsm.FailedPrecondition, Message: fmt.Sprintf(
+				"queue %q is paused, and deleting its settings would start its work; resume it first (carillon queues resume)", q.Name)}}
+		}
+		return q, nil
+	}
+	remove := func(ctx context.Context, q *storagev1.QueueSettings, version uint64) (*storagev1.QueueSettings, error) {
+		return q, s.Store.DeleteQueue(ctx, q.Name, version)
+	}
+	_, err := settings.Replace(ctx, req.Name, req.ExpectedVersion, s.Store.Queue, remove, checkActive)
+	pending, err := settings.Lagging(err)
 	if err != nil {
 		return nil, err
 	}

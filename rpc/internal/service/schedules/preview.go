@@ -38,6 +38,7 @@ func (s *Service) PreviewSchedule(ctx context.Context, req *carillonv1.PreviewSc
 		after = now
 	}
 	sched := timetable.Parse(&v, s.Eval.Calendar, req.Schedule, now)
+	v.List = append(v.List, v.TakeIfNew()...)
 	for _, violation := range v.List {
 		withoutJobPrefix(violation)
 	}

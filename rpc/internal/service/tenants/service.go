@@ -95,18 +95,19 @@ func (s *Service) UpdateTenant(ctx context.Context, req *carillonv1.UpdateTenant
 		v.Add("tenant", "is required")
 		return nil, v.Err()
 	}
-	fields := v.Mask("tenant", req.UpdateMask, patch.ProtoReflect())
-	values := parseTenant(&v, &carillonv1.Tenant{
-		Name: limits.DefaultName, Paused: patch.GetPaused(), PauseReason: patch.GetPauseReason(), PausedBy: patch.GetPausedBy(),
-		PauseUntil: patch.PauseUntil, ResumeRule: patch.GetResumeRule(), Retention: patch.Retention,
-		Labels: patch.Labels, Weight: patch.GetWeight(), StartRate: patch.StartRate, MaxPendingJobs: patch.GetMaxPendingJobs(),
-		MaxReadyExecutions: patch.GetMaxReadyExecutions(), MaxStoredBytes: patch.GetMaxStoredBytes(),
-	}, s.Clock.NowMS())
+	update := v.Mask("tenant", req.UpdateMask, patch.ProtoReflect())
+	fields, nowMS := update.Fields, s.Clock.NowMS()
+	if len(update.Paths) == 0 { // parts of a field can be validated only together with the stored ones
+		parsePatch(&v, patch, nowMS)
+	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	nowMS := s.Clock.NowMS()
-	change := func(t *storagev1.TenantSettings) *storagev1.TenantSettings {
+	change := func(t *storagev1.TenantSettings) (*storagev1.TenantSettings, error) {
+		var v validate.Violations
+		merged := &carillonv1.TenantPatch{Labels: convert.Map(t.Labels), StartRate: settings.RateOf(t.Limits.GetRate())}
+		update.Overlay(merged, patch)
+		values := parsePatch(&v, merged, nowMS)
 		t = t.CloneVT()
 		for _, field := range fields {
 			switch field {
@@ -123,10 +124,10 @@ func (s *Service) UpdateTenant(ctx context.Context, req *carillonv1.UpdateTenant
 		t.Quota = patchedQuota(t.Quota, fields, values.Quota)
 		p := pausedOfTenant(t).Patched(fields, pausedOfTenant(values), nowMS)
 		t.Paused, t.PauseReason, t.Pause = p.Paused, p.Reason, p.Pause
-		return t
+		return t, v.Err()
 	}
 	get := settings.GetForUpdate(s.Store.Tenant, &storagev1.TenantSettings{Name: req.Name}, req.ExpectedVersion,
-		values.Paused && slices.Contains(fields, "paused"))
+		patch.GetPaused() && slices.Contains(fields, "paused"))
 	wanted, err := settings.Replace(ctx, req.Name, req.ExpectedVersion, get, s.Store.PutTenant, change)
 	pending, err := settings.Lagging(err)
 	if err != nil {
@@ -147,6 +148,16 @@ func (s *Service) DeleteTenant(ctx context.Context, req *carillonv1.DeleteTenant
 		return nil, err
 	}
 	return &carillonv1.DeleteTenantResponse{Task: propose.TaskOf(progress)}, nil
+}
+
+// parsePatch validates and translates the values of a patch.
+func parsePatch(v *validate.Violations, p *carillonv1.TenantPatch, nowMS int64) *storagev1.TenantSettings {
+	return parseTenant(v, &carillonv1.Tenant{
+		Name: limits.DefaultName, Paused: p.GetPaused(), PauseReason: p.GetPauseReason(), PausedBy: p.GetPausedBy(),
+		PauseUntil: p.PauseUntil, ResumeRule: p.GetResumeRule(), Retention: p.Retention,
+		Labels: p.Labels, Weight: p.GetWeight(), StartRate: p.StartRate, MaxPendingJobs: p.GetMaxPendingJobs(),
+		MaxReadyExecutions: p.GetMaxReadyExecutions(), MaxStoredBytes: p.GetMaxStoredBytes(),
+	}, nowMS)
 }
 
 // parseTenant validates and translates the settings of a tenant.

@@ -36,7 +36,8 @@ func Flags() []flags.Flag {
 		flags.String("exclude-weekdays", "Do not run on these `DAYS`, such as SAT,SUN").In(when).AllowEmpty().Sets("schedule.cron.exclude.weekdays"),
 		flags.Strings("exclude-cron", "Do not run at times that match this cron `EXPRESSION`; repeatable").In(when).Sets("schedule.cron.exclude.lines"),
 		flags.Time("start", "Do not run before this `TIME`").In(when).Sets("schedule.every.start", "schedule.cron.start"),
-		flags.Time("end", "Do not run after this `TIME`; a date includes that whole day").In(when).Sets("schedule.every.end", "schedule.cron.end"),
+		flags.Time("end", "Do not run after this `TIME`; a date includes that whole day").
+			In(when).Sets("schedule.every.end", "schedule.cron.end"),
 		flags.Uint64("max-runs", "Stop after `N` occurrences").
 			DefaultText("no limit").In(when).Sets("schedule.every.max_runs", "schedule.cron.max_runs"),
 		flags.String("spread", "Jitter: delay every run by a fixed offset of up to this `DURATION`, derived from the job ID").

@@ -8,8 +8,8 @@ export function brand(types: Record<string, { prototype: object }>): void {
     Object.defineProperty(type.prototype, mark, { value: true });
     Object.defineProperty(type, Symbol.hasInstance, {
       value(this: unknown, value: unknown) {
-        // Subclasses inherit this method.
-        return this === type ? mark in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+        // Subclasses inherit this method. That of Error also recognizes the copies of durable steps' errors.
+        return this === type ? mark in Object(value) : Error[Symbol.hasInstance].call(this, value);
       },
     });
   }

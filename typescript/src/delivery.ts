@@ -83,6 +83,8 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   forcesReplay = false;
   /** The step whose failure has ended the handler, if a requeue may call it again. */
   failedStep: string | undefined;
+  /** The positions of the unfinished children that a successful handler has begun to wait for. */
+  lostChildren: number[] | undefined;
   /** How many of the earlier attempts do not count towards the limit. */
   uncountedAttempts: number;
   /** When half of the lease may have passed, on the clock of performance.now. From then on, no work begins without a heartbeat. */

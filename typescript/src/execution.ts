@@ -155,9 +155,12 @@ export class Execution {
   }
 
   /**
-   * Calls a function unless its result is recorded, and returns the stored result, which is JSON of at most 256 KiB. An error stores
-   * nothing. A crash before the result is stored repeats the function, so it receives a stable idempotency key, which `once` uses by
-   * default. The function must not make or await durable calls.
+   * Calls a function unless its result is recorded, and returns the stored result, which is JSON of at most 256 KiB. A crash before the
+   * result is stored repeats the function, so it receives a stable idempotency key, which `once` uses by default. The function must not
+   * make or await durable calls.
+   *
+   * If it fails, `run` throws a copy of its error. If the handler does not catch that, the job is retried. If the handler goes on, the
+   * failure is recorded, and every replay throws the same copy.
    */
   run<Result>(name: string, fn: (key: string) => Result): Promise<Stored<Awaited<Result>>>;
   /**
@@ -188,7 +191,7 @@ export class Execution {
     return durable(this, (journal) => journal.waitAny(name, signals, options));
   }
 
-  /** Creates a child job once, which may be a workflow. It is cancelled if this job ends first, other than as a dead letter. */
+  /** Creates a child job once, which may be a workflow. It is cancelled with this job, or if it loses a race. */
   start<Args, Result>(name: string, kind: Kind<Args, Result>, args: Args, options?: ChildOptions): Promise<Child<Result>>;
   start<Result>(name: string, kind: Kind<void, Result>): Promise<Child<Result>>;
   start(name: string, job: PlainJob): Promise<Child>;

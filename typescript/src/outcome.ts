@@ -17,7 +17,7 @@ const weekMs = 7 * 24 * 3600 * 1000;
 
 /** The end of an attempt that succeeded. */
 export function succeeded(e: Delivery, result: unknown): CompleteItem {
-  return item(e, { case: "succeeded", value: { result: resultBytes(e, result) } });
+  return item(e, { case: "succeeded", value: { result: resultBytes(e, result), lostChildren: e.lostChildren } });
 }
 
 /** Returns what is stored of a handler's result. The work is done, so a value of the wrong type must not fail the job. */

@@ -149,13 +149,6 @@ for (const [policy, message] of badPolicies) {
   });
 }
 
-test("a step without a policy warns that it runs again after the handler has compensated", async (t) => {
-  const job = await launch(t, routesOf((e) => e.run("ship", fail).catch(() => e.run("refund", () => 1).then(fail))));
-  assert.match(job.warnings.join(), /"ship" runs again although the handler caught its error and went on to "refund"; give/);
-  const uncaught = await launch(t, routesOf((e) => e.run("ship", fail)));
-  assert.doesNotMatch(uncaught.warnings.join(), /runs again/);
-});
-
 test("attemptsLeft counts neither suspensions nor the attempts before a new entry", async (t) => {
   const seen: number[] = [];
   const job = await launch(t, routesOf(async (e) => {

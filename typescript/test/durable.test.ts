@@ -130,14 +130,14 @@ test("parallel branches get as far as they can before the attempt suspends", asy
   assert.deepEqual(await resultNow(job), { name: "no", payload: null });
 });
 
-test("a failed step stores nothing and is retried, even beside a wait, and its siblings are recorded", async (t) => {
+test("the last try of a failed step stores nothing and is retried, even beside a wait, and its siblings are recorded", async (t) => {
   const ran: string[] = [];
   const job = await launch(t, routesOf((e) => {
     const flaky = () => e.run("flaky", () => (ran.push("flaky"), assert.notEqual(e.attempt, 1)));
     const failing = flaky().catch(flaky);
     return Promise.all([e.wait("never"), failing, e.run("slow", () => failing.catch(() => {}).then(() => ran.push("slow")))]);
   }));
-  assert.deepEqual((await namesOf(job.id)).sort(), ["never", "slow"]); // parallel branches are recorded in any order
+  assert.deepEqual((await namesOf(job.id)).sort(), ["flaky", "never", "slow"]); // parallel branches are recorded in any order
   await server.advance(60_000);
   assert.deepEqual(ran, ["flaky", "flaky", "slow", "flaky"]);
 });
@@ -245,16 +245,13 @@ test("once inside a step uses the step's key", async (t) => {
   assert.deepEqual(db.prepare("SELECT id FROM carillon_once ORDER BY id").raw().all().flat(), keys.map((key) => `key/${key}`).sort());
 });
 
-test("the first attempt already gets the stored value, whose type says so", async (t) => {
+test("a step's result that JSON would change is refused", async (t) => {
   const job = await launch(t, routesOf(async (e) => {
-    const value = await e.run("a", () => ({ at: new Date(0), list: [1, undefined], method() {} }));
-    const expected: typeof value = { at: "1970-01-01T00:00:00.000Z", list: [1, null] };
-    assert.deepEqual(value, expected);
+    await e.run("a", () => ({ at: new Date(0) }));
     // @ts-expect-error A bigint cannot be stored.
     void (1n satisfies Stored<bigint>);
   }));
-  await resultNow(job);
-  assert.match(job.warnings.join(), /step "a": result.at is an instance of Date, but arrives as a string/);
+  await assert.rejects(resultNow(job), /step "a".*result.at is an instance of Date, but arrives as a string; return plain JSON/);
 });
 
 test("an execution that a test has constructed points to the test server", async () => {

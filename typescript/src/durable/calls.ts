@@ -14,15 +14,20 @@ export type Awaits = Suspended[typeof awaitedKey];
 class Call<T> extends Promise<T> {
   static override readonly [Symbol.species] = Promise;
   onAwaited: (() => void) | undefined;
+  wasAwaited = false;
 
   override then<A = T, B = never>(
     fulfilled?: ((value: T) => A | PromiseLike<A>) | null,
     rejected?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
+    this.wasAwaited = true;
     this.onAwaited?.();
     return super.then(fulfilled, rejected);
   }
 }
+
+/** The errors that have rejected a branch which nothing was awaiting, as far as the platform reports that. */
+export const unhandledErrors = new WeakSet<object>();
 
 /** Admits an attempt's durable calls, and keeps the suspension or failure that ends it. */
 export class Calls {
@@ -38,6 +43,8 @@ export class Calls {
   readonly #unfinished = new Set<Promise<unknown>>();
   readonly #awaited = new Set<Promise<unknown>>();
   readonly #running = new Set<RunningStep>();
+  /** The calls that have thrown, by their errors. */
+  readonly #rejected = new Map<unknown, Call<unknown>>();
   /** What calls throw after the handler has ended. */
   #closed: Suspended | undefined;
   /** Whether the branches have had the time to react to a suspension. */
@@ -66,9 +73,11 @@ export class Calls {
     this.track(
       call.then(forget, (error) => {
         forget();
+        this.#rejected.set(error, call);
         this.#delivery.scope?.tolerate(error);
       }),
     );
+    call.wasAwaited = false;
     call.onAwaited = () => {
       this.#awaited.add(call);
       this.onAwait();
@@ -99,6 +108,15 @@ export class Calls {
   /** Whether any branch is waiting for a durable call. If none is, the handler is busy with something else. */
   get isAwaited(): boolean {
     return this.#awaited.size > 0;
+  }
+
+  /** Reports whether a call's error has stopped in a promise that the handler has not awaited. */
+  isUnnoticed(error: unknown): boolean {
+    return this.#rejected.get(error)?.wasAwaited === false || unhandledErrors.has(error as object);
+  }
+
+  get hasUnnoticedError(): boolean {
+    return [...this.#rejected.keys()].some((error) => this.isUnnoticed(error));
   }
 
   /** Runs the library's own code, so that its timers and requests are not taken for the handler's. */

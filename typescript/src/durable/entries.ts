@@ -1,6 +1,7 @@
 import { timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Delivery } from "../delivery.js";
 import { JournalKind, JournalState, type JournalEntry } from "../gen/carillon/v1/journal_service_pb.js";
+import { detailsOf } from "./step-error.js";
 import type { JournalStore, NewEntry, Poll, Snapshot } from "./store.js";
 
 /** How many entries fit into an empty journal. */
@@ -17,6 +18,8 @@ const isTimed = ({ kind }: JournalEntry) => kind === JournalKind.SLEEP || kind =
 export class Entries {
   /** The entries that earlier attempts have recorded, by position. */
   loaded: JournalEntry[] = [];
+  /** Those of them that an SDK up to 0.5.0 has added. */
+  old: JournalEntry[] = [];
   /** The last number that the journal had when it was loaded. */
   loadedOrder = 0;
   cancellation: JournalEntry | undefined;
@@ -33,7 +36,7 @@ export class Entries {
   readonly #recording = new Set<string>();
   /** The names that will need an entry when their function or their write has ended. */
   readonly #reserved = new Set<string>();
-  #status = { lastOrder: 0, freeEntries: maxEntries, freeBytes: Infinity };
+  #status = { lastOrder: 0, freeEntries: maxEntries, freeBytes: Infinity, mustSuspend: false };
   /** The server's time minus performance.now. The response's delay makes it too small rather than too large. */
   #clockOffsetMs = 0;
 
@@ -50,12 +53,18 @@ export class Entries {
     return this.#status.lastOrder;
   }
 
+  /** Whether a failed child has been requeued, so that only a replay can receive its outcome. */
+  get mustSuspend(): boolean {
+    return this.#status.mustSuspend;
+  }
+
   async load(): Promise<void> {
     if (this.#delivery.lease.hasJournal) {
       const { entries, status } = await this.#store.load();
-      this.loaded = entries.filter(({ kind }) => kind !== JournalKind.CANCELLATION);
       this.loadedOrder = status.lastOrder;
       this.#merge({ entries, status });
+      this.loaded = [...this.#byName.values()].sort((a, b) => a.position - b.position);
+      this.old = this.loaded.filter(({ recordsFailures }) => !recordsFailures);
       this.loaded.filter((entry) => isTimed(entry) && entry.state === JournalState.PENDING).forEach(({ name }) => this.#unpolled.add(name));
     }
   }
@@ -81,8 +90,9 @@ export class Entries {
   }
 
   /** Asks which of some entries have finished. It returns false if the poll was ended without a response. */
-  async poll(poll: Omit<Poll, "knowsCancellation">): Promise<boolean> {
-    const snapshot = await this.#store.poll({ ...poll, knowsCancellation: this.cancellation !== undefined });
+  async poll(poll: Pick<Poll, "names" | "waitMs" | "isLinger">): Promise<boolean> {
+    const knowsCancellation = this.cancellation !== undefined;
+    const snapshot = await this.#store.poll({ ...poll, knowsCancellation, watchesMustSuspend: !this.mustSuspend });
     if (snapshot === undefined) {
       return false;
     }
@@ -101,7 +111,8 @@ export class Entries {
     for (const entry of entries.filter(({ name }) => !this.get(name)?.finishOrder)) {
       this.#seenOrders.add(entry.position).add(entry.finishOrder);
       if (entry.kind !== JournalKind.CANCELLATION) {
-        this.#byName.set(entry.name, entry);
+        const order = detailsOf(entry)?.order; // The handler received such an error before it was recorded.
+        this.#byName.set(entry.name, order === undefined ? entry : { ...entry, position: order, finishOrder: order });
         this.#notePending(entry.name, status.lastOrder);
       } else if (entry.interrupted.length > 0) {
         this.interruption = entry;

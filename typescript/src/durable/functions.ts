@@ -2,14 +2,16 @@ import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Release, Snooze } from "../attempt-errors.js";
 import type { Delivery } from "../delivery.js";
 import type { StepPolicy } from "../gen/carillon/v1/journal_service_pb.js";
-import { decodeJson, encodeJson, findChange } from "../json.js";
+import { encodePlainJson } from "../json.js";
 import { causesAndMembers } from "../outcome.js";
 import { maxResultBytes } from "../result.js";
 import { durationFromMs, onAbort } from "../time.js";
 import { Countdown } from "../timeout.js";
 import type { Calls } from "./calls.js";
+import { describe } from "./copies.js";
 import type { Entries } from "./entries.js";
 import { describeError, encodePolicy } from "./policy.js";
+import { StepError } from "./step-error.js";
 import type { JournalStore, NewEntry, RunningStep } from "./store.js";
 import { Suspended, type RunPolicy } from "./types.js";
 
@@ -29,20 +31,29 @@ export class Functions {
     private readonly store: JournalStore,
   ) {}
 
-  /** Calls the function of a step once, and returns the entry to record. It throws an error that is not to be recorded. */
-  async call(name: string, fn: StepFunction, given: RunPolicy | undefined): Promise<NewEntry> {
+  /**
+   * Calls the function of a step once, and returns the entry to record under `name`. It throws a {@link StepError} if a function without a
+   * policy fails. `stepName` is the name that the handler gave, which all tries share.
+   */
+  async call(name: string, stepName: string, fn: StepFunction, given: RunPolicy | undefined): Promise<NewEntry> {
     const earlier = this.entries.get(name);
     const policy = given === undefined ? earlier?.policy : this.#check(name, () => encodePolicy(given));
-    const step = await this.#prepare(name);
+    const step = await this.#prepare(name, stepName);
     const began = performance.now();
     const runTime = () => durationFromMs(performance.now() - began);
     let value: unknown;
     try {
       value = await (policy ? this.#callWithSignal(step, fn, policy) : this.calls.runFunction(step, () => (fn as PlainFunction)(step.key)));
     } catch (error) {
-      if (policy === undefined || !this.#isFailure(error)) {
+      if (!this.#isFailure(error)) {
         this.entries.unreserve(name);
+        if (!this.delivery.control.signal.aborted && !(error instanceof Suspended)) {
+          this.calls.halt(error as Error); // The handler must not compensate for a snooze.
+        }
         throw error;
+      }
+      if (policy === undefined) {
+        throw new StepError(name, describe(error), { ...describeError(error), runTime: runTime() }, error);
       }
       const attempt = (earlier?.failures ?? 0) + 1;
       const timedOut = error instanceof StepTimeout;
@@ -54,16 +65,16 @@ export class Functions {
         throw this.calls.refuse(`durable step "${name}" ${problem}`);
       }
     }
-    return { case: "run", value: { runTime: runTime(), policy, result: this.#check(name, () => this.#encode(name, value)) } };
+    return { case: "run", value: { runTime: runTime(), policy, result: this.#check(name, () => this.#encode(value)) } };
   }
 
   /** Makes sure that the outcome can be recorded. */
-  async #prepare(name: string): Promise<RunningStep> {
+  async #prepare(name: string, stepName: string): Promise<RunningStep> {
     const limit = this.entries.reserve(name);
     if (limit !== undefined) {
       throw this.calls.refuse(`durable step "${name}" was not called, because the journal has reached its limit of ${limit}`);
     }
-    const key = await stepKey(this.delivery.lease.keyScope || this.delivery.id, name);
+    const key = await stepKey(this.delivery.lease.keyScope || this.delivery.id, stepName);
     await this.store.confirmLease().catch((error: Error) => Promise.reject(this.calls.halt(error)));
     this.calls.throwIfHalted();
     this.delivery.log.isMuted = false;
@@ -99,14 +110,10 @@ export class Functions {
     return !this.delivery.control.signal.aborted && !causesAndMembers(error).filter(Boolean).some(endsAttempt);
   }
 
-  #encode(name: string, value: unknown): Uint8Array {
-    const bytes = encodeJson(value);
+  #encode(value: unknown): Uint8Array {
+    const bytes = encodePlainJson(value, "result", "return plain JSON, and restore the value after the step");
     if (bytes.length > maxResultBytes) {
       throw new RangeError(`its result has ${bytes.length} bytes; the limit is ${maxResultBytes}`);
-    }
-    const change = findChange(value, decodeJson(bytes), "result");
-    if (change !== undefined) {
-      this.calls.warn(`durable step "${name}": ${change}; return plain JSON, and restore the value after the step`);
     }
     return bytes;
   }

@@ -27,6 +27,10 @@ export function enterHandler<T>(e: ExecutionDelivery, handler: () => T | Promise
   e.log.isMuted = e.lease.receivedOrder !== undefined;
   return new Promise((resolve, reject) => {
     e.abandonHandler = reject;
-    Promise.resolve(e.scope ? e.scope.enter(handler) : handler()).then(resolve, reject);
+    const ended = Promise.resolve(e.scope ? e.scope.enter(handler) : handler());
+    ended.then(resolve, (error: Error) => {
+      e.journal?.noteHandlerFailed();
+      reject(error);
+    });
   });
 }

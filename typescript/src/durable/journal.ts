@@ -1,10 +1,12 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
+import { NonRetryable } from "../attempt-errors.js";
 import type { Delivery } from "../delivery.js";
 import { NeedsNewerServer } from "../errors.js";
 import type { JobSpecSchema } from "../gen/carillon/v1/job_pb.js";
 import { JournalKind, JournalState, type JournalEntry } from "../gen/carillon/v1/journal_service_pb.js";
-import { decodeJson, findRounding } from "../json.js";
+import { causesAndMembers, errorText } from "../outcome.js";
+import { decodeExactJson, decodeJson } from "../json.js";
 import { isTruncated, unavailableReason } from "../result.js";
 import { durationFromMs } from "../time.js";
 import { currentTrace, withTrace } from "../trace.js";
@@ -22,7 +24,7 @@ const maxNameBytes = 128;
 /** The state machine level from which the server reports the order of outcomes and the room in a journal. */
 const minLevel = 5;
 
-type Decode<T = unknown> = (bytes: Uint8Array, name: string) => T;
+type Decode<T = unknown> = (bytes: Uint8Array, wasRead: boolean) => T;
 
 /**
  * Implements the durable calls of one attempt, which `Execution` documents. It is created by the first of them. Arguments are read only
@@ -36,8 +38,9 @@ export class Journal {
   readonly #replay: Replay;
   readonly #sequencer: Sequencer;
   readonly #functions: Functions;
-  readonly #failures: Failures;
+  readonly #failures = new Failures();
   readonly #children = new Map<Child, Decode>();
+  readonly #awaitedChildren = new Set<string>();
   /** The calls that have thrown Cancelled. Each may use its name once more. */
   readonly #cancelled = new Set<string>();
   #loaded: Promise<void> | undefined;
@@ -50,7 +53,6 @@ export class Journal {
     this.#replay = new Replay(delivery, this.calls, this.#entries);
     this.#sequencer = new Sequencer(delivery, this.calls, this.#entries, this.#replay, store);
     this.#functions = new Functions(delivery, this.calls, this.#entries, store);
-    this.#failures = new Failures(this.calls);
   }
 
   /** Makes a durable call. */
@@ -63,20 +65,13 @@ export class Journal {
     });
   }
 
-  async run(name: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
-    await this.#use(name, JournalKind.RUN);
-    const work = async () => this.#record(name, await this.#functions.call(name, fn, policy));
-    try {
-      await this.#receive(name, { kind: "step", names: () => [name], work });
-    } catch (error) {
-      if (!(error instanceof Cancelled) && !this.calls.ending) {
-        this.#replay.usedNames.delete(name);
-        this.#failures.noteUnrecorded(name);
-      }
-      throw error;
-    }
+  async run(step: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
+    const name = await this.#use(step, JournalKind.RUN);
+    const work = async () => this.#record(name, await this.#functions.call(name, step, fn, policy));
+    const onStepError = (error: unknown) => this.#failures.noteFailedTry(step, name, error);
+    await this.#receive(name, { kind: "step", names: () => [name], work, lacksPolicy: policy === undefined, onStepError });
     const entry = this.#entries.get(name)!;
-    this.#failures.throwIfFailed(name, entry);
+    this.#failures.throwIfFailed(step, entry, policy === undefined);
     return this.#decode(entry, this.#fromJson);
   }
 
@@ -90,13 +85,13 @@ export class Journal {
   async waitAny(name: string, signals: readonly string[], options: SignalWaitOptions<unknown>) {
     const entry = await this.#wait(name, () => ({ signals: [...signals] }), options);
     const { parse = (value) => value } = options;
-    const decode: Decode = (bytes) => parse(bytes.length > 0 ? this.#fromJson(bytes, name) : true);
+    const decode: Decode = (bytes, wasRead) => parse(bytes.length > 0 ? this.#fromJson(bytes, wasRead) : true);
     return entry && { name: entry.receivedSignal, payload: this.#decode(entry, decode) };
   }
 
   async start(name: string, job: () => MessageInitShape<typeof JobSpecSchema>, decode: Decode = this.#fromJson): Promise<Child> {
     const trace = currentTrace();
-    await this.#use(name, JournalKind.CHILD);
+    name = await this.#use(name, JournalKind.CHILD);
     const work = async () => {
       this.#replay.usedNames.delete(name); // The name stays free if the kind refuses the argument.
       const value = withTrace(job(), trace);
@@ -113,6 +108,7 @@ export class Journal {
   async outcomes(children: readonly Child[], kind: "child" | "gather"): Promise<ChildOutcome[]> {
     const all = [...children];
     const names = this.#namesOf(all);
+    names.forEach((name) => this.#awaitedChildren.add(name));
     await this.#sequencer.receive({ kind, names: () => names });
     return all.map((child) => this.#outcome(child));
   }
@@ -128,16 +124,22 @@ export class Journal {
     return winner && this.#outcome(winner);
   }
 
+  /** Is called when the handler itself has thrown. Its middleware may take longer. */
+  noteHandlerFailed(): void {
+    this.#sequencer.gates.hasHandlerFailed = true;
+  }
+
   /** Ends the attempt when the handler has returned or failed. It throws if a durable call has decided on another outcome. */
   async close(failure: { error: unknown } | undefined): Promise<void> {
     const hasReturned = failure === undefined && !this.calls.halted;
     // The loser of a race may be on its way to a recorded call.
     const isChecked = this.#delivery.forcesReplay && !this.#delivery.scope?.ordinaryWork().length;
+    if (!this.calls.halted && !this.#delivery.control.signal.aborted) {
+      this.#sequencer.gates.close(hasReturned);
+    }
     await this.calls.close();
     this.store.endPoll();
-    if (!hasReturned) {
-      this.#failures.warnOfRepetitions();
-    } else if (isChecked) {
+    if (hasReturned && isChecked && !this.calls.halted) {
       await this.#load(); // The handler may have left out every call.
       this.#replay.checkDeterminism();
     }
@@ -145,8 +147,26 @@ export class Journal {
       this.#delivery.failedStep = undefined;
       throw this.calls.halted;
     }
-    if (failure && this.#loaded) {
-      this.#delivery.failedStep = this.#failures.unhandledStep(failure.error, this.#replay.unused());
+    if (!this.#loaded) {
+      return;
+    }
+    if (failure) {
+      this.#reportFailure(failure.error);
+    } else {
+      const children = [...this.#awaitedChildren].map((name) => this.#entries.get(name)!);
+      this.#delivery.lostChildren = children.filter(({ state }) => state === JournalState.PENDING).map(({ position }) => position);
+    }
+  }
+
+  /** Names the step that a requeue may call again, and throws if another attempt could only end with the same recorded error. */
+  #reportFailure(error: unknown): void {
+    const failed = this.#entries.get(this.#failures.unhandledStep(error) ?? "");
+    const mayBeCompensated = !failed || this.#replay.unused().some(({ position }) => position >= failed.finishOrder);
+    this.#delivery.failedStep = mayBeCompensated ? undefined : failed.name;
+    const { recorded, unrecorded } = this.#sequencer.gates;
+    const final = [...this.#failures.replayed, ...recorded.map(({ copy }) => copy)];
+    if (unrecorded.size === 0 && causesAndMembers(error).some((one) => final.includes(one))) {
+      throw new NonRetryable(errorText(error), { cause: error });
     }
   }
 
@@ -199,7 +219,7 @@ export class Journal {
 
   /** Returns a sleep or a wait that has ended. If a child has ended it, the child's outcome is then known too. */
   async #pass(name: string, kind: JournalKind, describe: () => NewEntry): Promise<JournalEntry> {
-    await this.#use(name, kind);
+    name = await this.#use(name, kind);
     const work = async () => {
       try {
         return this.#record(name, describe());
@@ -212,12 +232,13 @@ export class Journal {
     return this.#entries.get(name)!;
   }
 
-  /** Reserves a name, and loads the journal. */
-  async #use(name: string, kind: JournalKind): Promise<void> {
+  /** Reserves and returns the name of a call's entry, and loads the journal. */
+  async #use(name: string, kind: JournalKind): Promise<string> {
     if (typeof name !== "string" || !/^[^\p{Cc}\p{Cs}]+$/u.test(name) || new TextEncoder().encode(name).length > maxNameBytes) {
       const wanted = `a name of 1 to ${maxNameBytes} bytes without control characters`;
       throw this.calls.refuse(`a durable step needs ${wanted}, not ${JSON.stringify(name)}`);
     }
+    name = this.#failures.noteCall(name);
     if (this.#replay.usedNames.has(name) && !this.#cancelled.delete(name)) {
       const remedy =
         kind === JournalKind.WAIT
@@ -226,7 +247,6 @@ export class Journal {
       throw this.calls.refuse(`the name "${name}" is used twice in one attempt; ${remedy}`);
     }
     this.#replay.usedNames.add(name);
-    this.#failures.noteCall(name);
     await this.#load();
     this.calls.throwIfHalted();
     const entry = this.#entries.get(name);
@@ -234,6 +254,7 @@ export class Journal {
       const [was, is] = [entry.kind, kind].map((one) => JournalKind[one]?.toLowerCase());
       throw this.calls.refuse(`"${name}" is recorded as a ${was}, so a ${is} needs another name`);
     }
+    return name;
   }
 
   #load(): Promise<void> {
@@ -246,22 +267,16 @@ export class Journal {
 
   readonly #halt = (error: Error) => Promise.reject(this.calls.halt(error));
 
-  #decode<T>({ name, result }: JournalEntry, decode: Decode<T>): T {
+  #decode<T>({ name, result, finishOrder }: JournalEntry, decode: Decode<T>): T {
     try {
-      return decode(result, name);
+      // If an earlier attempt made a call after this outcome, it has read the value.
+      return decode(result, (this.#entries.loaded.at(-1)?.position ?? 0) > finishOrder);
     } catch (cause) {
       throw this.calls.halt(new Error(`cannot decode the stored value of "${name}"`, { cause }));
     }
   }
 
-  readonly #fromJson: Decode = (bytes, name) => {
-    const value = decodeJson(bytes);
-    const rounding = findRounding(bytes);
-    if (rounding !== undefined) {
-      this.calls.warn(`durable step "${name}": ${rounding}; send it as a string`);
-    }
-    return value;
-  };
+  readonly #fromJson: Decode = (bytes, wasRead) => (wasRead ? decodeJson(bytes) : decodeExactJson(bytes));
 }
 
 function duration(ms: number) {

@@ -56,8 +56,7 @@ export class Replay {
     if (missing) {
       this.calls.refuse(
         `the handler is not deterministic: an earlier attempt made the durable call "${missing.name}" at this point, and the replay did ` +
-          "not; use execution.run for everything that can differ, such as the time or a query, and give a policy to a step whose error " +
-          "is caught",
+          "not; use execution.run for everything that can differ, such as the time or a query",
       );
     }
   }

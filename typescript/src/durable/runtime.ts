@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate } from "node:timers";
 import { causesAndMembers } from "../outcome.js";
+import { unhandledErrors } from "./calls.js";
 import { observeOperations, Operations } from "./ordinary.js";
 import type { DurableRuntime, HandlerScope, OrdinaryWork, RunningStep } from "./store.js";
 import { Suspended } from "./types.js";
@@ -41,7 +42,9 @@ class Scope implements HandlerScope {
   /** A branch may replace a durable call's error with one of its own, so every rejection after such an error is excused. */
   excuses(error: unknown): boolean {
     const thrown = this.#thrown;
-    if (thrown && !causesAndMembers(error).some((one) => thrown.has(one as object))) {
+    const fromCalls = causesAndMembers(error).filter((one) => thrown?.has(one as object));
+    fromCalls.forEach((one) => unhandledErrors.add(one as object));
+    if (thrown && fromCalls.length === 0) {
       this.logger.warn("a branch of a handler has failed, and nothing awaits it yet", { error });
     }
     return thrown !== undefined;

@@ -1,7 +1,8 @@
 import type { Delivery } from "../delivery.js";
-import type { Calls } from "./calls.js";
+import type { Awaits, Calls } from "./calls.js";
 import { Cancellation } from "./cancellation.js";
 import type { Entries } from "./entries.js";
+import { Gates } from "./gates.js";
 import type { Replay } from "./replay.js";
 import { Request, type Demand } from "./request.js";
 import type { JournalStore } from "./store.js";
@@ -17,6 +18,7 @@ const maxAwaits = 1000;
  * every replay therefore see the same interleaving, which is what makes `Promise.race` safe.
  */
 export class Sequencer {
+  readonly gates: Gates;
   readonly #cancellation: Cancellation;
   readonly #requests = new Set<Request>();
   readonly #waiter: Waiter;
@@ -33,19 +35,21 @@ export class Sequencer {
   ) {
     this.#waiter = new Waiter(delivery, calls, entries, store, this.#wake);
     this.#cancellation = new Cancellation(entries);
+    this.gates = new Gates(calls, entries, replay, this.#waiter, this.#wake);
     calls.onEnding = calls.onAwait = this.#wake;
   }
 
   /** Returns when it is the turn of a call's outcome, which is then in the entries. */
   receive(demand: Demand): Promise<void> {
-    const request = new Request(demand, this.entries, demand.kind === "step" && this.#cancellation.hasSeenFailure);
+    const request = new Request(demand, this.entries, demand.kind === "step" && this.#cancellation.hasSeenFailure, this.#receivedOrder);
+    this.gates.admit(request);
     if (this.#cancellation.takeOwed(request)) {
       this.#cancel(request);
       return request.outcome;
     }
     this.#requests.add(request);
     if (demand.work && !this.entries.get(request.name)) {
-      request.isWithheld = this.#cancellation.stops(request);
+      request.isWithheld = this.#cancellation.stops(request) || this.gates.stops(request);
       if (!request.isWithheld) {
         this.#work(request);
       }
@@ -56,7 +60,7 @@ export class Sequencer {
   }
 
   #work(request: Request): void {
-    const fail = (error: unknown) => (request.unrecorded = { error, order: this.entries.lastOrder + 0.5 });
+    const fail = (error: unknown) => request.fail(error, this.gates.orderAfter(this.entries.lastOrder));
     const end = () => {
       request.isWorking = false;
       this.#waiter.noteProgress();
@@ -76,6 +80,7 @@ export class Sequencer {
         this.#isScheduled = false;
         this.#advance();
       });
+      this.calls.defer(() => (this.gates.isBystanderRunning = false)); // Only promise callbacks run in between.
     }
   };
 
@@ -104,6 +109,14 @@ export class Sequencer {
     const { request, order } = this.#earliest(requests);
     if (order === Infinity) {
       const unheld = requests.filter((one) => !this.#cancellation.holds(one));
+      const opened = this.gates.open(requests, unheld, this.#receivedOrder);
+      if (opened === undefined) {
+        return;
+      }
+      for (const one of opened) {
+        one.isWithheld = false;
+        this.#work(one);
+      }
       if (unheld.length === 0 && requests.length > 0) {
         this.#interrupt(requests);
       } else {
@@ -142,11 +155,13 @@ export class Sequencer {
   }
 
   #takeTurn(request: Request | undefined, order: number, requests: Request[]): void {
-    if (this.delivery.forcesReplay && !request?.unrecorded && order > this.entries.loadedOrder) {
+    const isForced = this.delivery.forcesReplay && order > this.entries.loadedOrder;
+    const isNeeded = this.entries.mustSuspend && !this.gates.isWriting && !requests.some(({ isWorking }) => isWorking);
+    if ((isForced || isNeeded) && !request?.unrecorded) {
       this.#forceReplay((request ?? requests[0]!).name);
       return;
     }
-    if (order > (this.delivery.lease.receivedOrder ?? 0)) {
+    if (Math.floor(order) > (this.delivery.lease.receivedOrder ?? 0)) {
       this.delivery.log.isMuted = false;
     }
     if (!request?.unrecorded) {
@@ -155,7 +170,7 @@ export class Sequencer {
     if (request) {
       this.#release(request);
     } else {
-      this.#releaseInterruption(requests);
+      this.#cancellation.release(requests).forEach((named) => this.#cancel(named));
     }
     this.#waiter.noteProgress();
     this.#wake();
@@ -164,13 +179,23 @@ export class Sequencer {
   /** A suspension on an entry that has finished resumes at once. A new child has not finished, so that needs a snooze. */
   #forceReplay(name: string): void {
     const awaits = this.entries.get(name)?.finishOrder ? [name] : [];
-    this.calls.suspend({ awaits, awaitsAll: false, receivedOrder: this.#receivedOrder }, name);
+    this.#suspend({ awaits, awaitsAll: false }, name);
+  }
+
+  #suspend(awaited: Omit<Awaits, "receivedOrder">, at: string): void {
+    if (this.gates.prepareSuspension()) {
+      this.calls.suspend({ ...awaited, receivedOrder: Math.floor(this.#receivedOrder) }, at);
+    }
   }
 
   #release(request: Request): void {
     this.#requests.delete(request);
     this.#requests.forEach((other) => (other.wasOvertaken = true));
     this.#cancellation.hasSeenFailure ||= request.hasFailed;
+    this.gates.noteReleased(request);
+    if (request.stepError) {
+      request.demand.onStepError?.(request.stepError.copy);
+    }
     if (request.unrecorded) {
       request.reject(request.unrecorded.error);
     } else {
@@ -193,14 +218,6 @@ export class Sequencer {
     this.calls.track(recorded.then(this.#wake, (error: Error) => this.calls.halt(error)));
   }
 
-  #releaseInterruption(requests: Request[]): void {
-    this.#cancellation.release(requests).forEach((request) => this.#cancel(request));
-    for (const request of [...this.#requests].filter(({ isWithheld }) => isWithheld)) {
-      request.isWithheld = false;
-      this.#work(request);
-    }
-  }
-
   #cancel(request: Request): void {
     this.#requests.delete(request);
     request.reject(new Cancelled(this.#cancellation.nameOf(request)));
@@ -221,7 +238,7 @@ export class Sequencer {
     // A recorded call that is still to come, as after a database query, may be able to continue.
     if (!this.#waiter.wait(names, isWorking) && this.replay.mayRelease(Infinity, this.#waiter)) {
       const awaitsAll = requests.length === 1 && requests[0]!.demand.kind === "gather";
-      this.calls.suspend({ awaits: names.slice(0, maxAwaits), awaitsAll, receivedOrder: this.#receivedOrder }, names[0]!);
+      this.#suspend({ awaits: names.slice(0, maxAwaits), awaitsAll }, names[0]!);
     }
   }
 

@@ -59,7 +59,8 @@ export class ServerStore implements JournalStore {
     let item: RecordJournalItem;
     let bytes: number;
     try {
-      item = create(RecordJournalItemSchema, { executionId: this.e.id, leaseToken: this.e.token, name, entry, hadRoom, withKeyScope });
+      const lease = { executionId: this.e.id, leaseToken: this.e.token };
+      item = create(RecordJournalItemSchema, { ...lease, name, entry, hadRoom, withKeyScope, recordsFailures: true });
       bytes = toBinary(RecordJournalItemSchema, item).length;
     } catch (cause) {
       throw new NonRetryable(`cannot ${action}`, { cause });
@@ -92,10 +93,11 @@ export class ServerStore implements JournalStore {
     }
   }
 
-  async #awaitJournal({ names, waitMs, isLinger, knowsCancellation }: Poll, signal: AbortSignal): Promise<Snapshot | undefined> {
+  async #awaitJournal(poll: Poll, signal: AbortSignal): Promise<Snapshot | undefined> {
+    const { names, waitMs, isLinger, knowsCancellation, watchesMustSuspend } = poll;
     const endsAt = performance.now() + waitMs;
     const wait = waitMs > 0 ? durationFromMs(waitMs) : undefined;
-    const request = { id: this.e.id, leaseToken: this.e.token, names, wait, knowsCancellation };
+    const request = { id: this.e.id, leaseToken: this.e.token, names, wait, knowsCancellation, watchesMustSuspend };
     const options = { signal, timeoutMs: isLinger ? Math.ceil(waitMs) + lingerMarginMs : undefined };
     try {
       this.e.control.signal.throwIfAborted();

@@ -18,6 +18,7 @@ export interface Poll {
   /** Whether the handler is idle, so that the worker may end the poll to free its slot. */
   isLinger: boolean;
   knowsCancellation: boolean;
+  watchesMustSuspend: boolean;
 }
 
 /** Reaches the server for one attempt. It retries where that can help, so its errors end the attempt. */

@@ -100,7 +100,7 @@ export class Waiter {
   #lingerLeftMs(): number {
     const { lingerMs, timeoutAt, lease } = this.delivery;
     const latest = lease.attemptTimeout ? timeoutAt! - durationMs(lease.attemptTimeout) * (1 - lingerShareOfTimeout) : Infinity;
-    return this.#mustFreeSlot ? 0 : Math.min(this.#activeAt + lingerMs, latest) - performance.now();
+    return this.#mustFreeSlot || this.entries.mustSuspend ? 0 : Math.min(this.#activeAt + lingerMs, latest) - performance.now();
   }
 
   #mayEndWithin(name: string, ms: number): boolean {

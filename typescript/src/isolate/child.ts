@@ -209,7 +209,7 @@ export class Child {
       case "endPoll":
         return this.#job?.e.journal?.store.endPoll();
       case "journaled":
-        return this.#job && Object.assign(this.#job.e, { failedStep: message.failedStep, uncountedAttempts: message.uncountedAttempts });
+        return this.#job && Object.assign(this.#job.e, message.report);
       case "suspended":
         return this.#job?.e.openJournal()?.calls.suspend(message.awaited, message.awaited.awaits[0] ?? "");
       case "halted":

@@ -113,8 +113,8 @@ async function run({ lease, trace, capturesLogs, lingerMs, forcesReplay }: RunJo
 }
 
 /** The worker remembers what has halted the attempt too, because its middleware may catch the error. */
-function reportJournal({ failedStep, uncountedAttempts }: ExecutionDelivery, halted: Error | undefined): void {
-  send({ carillon: "journaled", failedStep, uncountedAttempts });
+function reportJournal({ failedStep, lostChildren, uncountedAttempts }: ExecutionDelivery, halted: Error | undefined): void {
+  send({ carillon: "journaled", report: { failedStep, lostChildren, uncountedAttempts } });
   if (halted instanceof Suspended) {
     send({ carillon: "suspended", awaited: halted[awaitedKey] });
   } else if (halted) {

@@ -66,7 +66,7 @@ export type FromChild =
   | { carillon: "endPoll" }
   | { carillon: "suspended"; awaited: Awaits }
   | { carillon: "halted"; error: PackedError[] }
-  | { carillon: "journaled"; failedStep: string | undefined; uncountedAttempts: number }
+  | { carillon: "journaled"; report: { failedStep?: string; lostChildren?: number[]; uncountedAttempts: number } }
   | { carillon: "wait"; change: 1 | -1 };
 
 /** The classes that survive the trip, subclasses first. */

@@ -119,7 +119,8 @@ class SharedLease implements GuardedLease {
   finished(item: CompleteItem, progress: Uint8Array | undefined): void {
     const { thread, call, table } = this.#batch;
     const { outcome, logs } = item;
-    if (outcome.case !== "succeeded" || logs.length > 0 || progress || !table.putResult(this.#index, outcome.value.result)) {
+    const isPlainSuccess = outcome.case === "succeeded" && outcome.value.lostChildren.length === 0;
+    if (!isPlainSuccess || logs.length > 0 || progress || !table.putResult(this.#index, outcome.value.result)) {
       thread.note({ call, index: this.#index, item, progress });
     }
     table.advance(this.#index, Stage.Running, Stage.Finished);

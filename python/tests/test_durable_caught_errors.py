@@ -291,7 +291,7 @@ def test_an_old_journal_with_a_refund_replays_the_refund(after_old_sdk, caught):
     def order(job):
         try:
             return job.run("ship", shop.ship)
-        except caught if shop else OSError:
+        except caught if shop else OSError:  # noqa: B030 (The class is computed on purpose.)
             job.run("refund", shop.refund)
             job.sleep("settle", 60)
             job.sleep("archive", 60)

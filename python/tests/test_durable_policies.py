@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import itertools
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -132,6 +133,46 @@ def test_a_function_is_stopped_at_its_timeout(app, work):
 
     work(app)
     assert order.enqueue().result(HANG) == [[2, True]] * 2
+
+
+def test_the_retry_of_a_step_waits_for_the_threads_of_a_function_that_has_timed_out(app, work):
+    events, cancelled = [], threading.Event()
+
+    def block():
+        events.append("began")
+        cancelled.wait(HANG)
+        threading.Event().wait(0.3)  # A retry that did not wait would begin in this time.
+        events.append("ended")
+
+    async def function():
+        if events:
+            return events.append("retry")
+        try:
+            await asyncio.to_thread(block)
+        finally:
+            cancelled.set()
+
+    @app.task
+    async def order():
+        await current().with_policy(max_attempts=5, initial_backoff=0, timeout=1).run_async("ship", function)
+
+    work(app)
+    order.enqueue().result(HANG)
+    assert events == ["began", "ended", "retry"]
+
+
+def test_a_subprocess_that_dies_just_before_the_stop_is_no_failure_of_the_step(app, work):
+    def ship():
+        threading.Timer(0.01, worker.stop).start()
+        raise subprocess.CalledProcessError(-15, "ship")
+
+    @app.task
+    def order():
+        current().with_policy(max_attempts=1).run("ship", ship)
+
+    worker, job = work(app, concurrency=1, grace=3600), order.enqueue()
+    eventually(lambda: outcomes_of(app.client, job) == ["released"])
+    assert job.journal() == []
 
 
 def test_a_stop_is_no_failure_of_the_step(app, work):

@@ -77,8 +77,9 @@ export class Delivery<E extends ExecutionFields = ExecutionFields, J extends Jou
   scope: HandlerScope | undefined;
   /** Ends the call of the handler with an error, without waiting for it. */
   abandonHandler: (error: Error) => void = () => {};
-  /** The worker's option. */
+  /** The worker's options. */
   lingerMs = 0;
+  stuckAfterMs: number | undefined;
   /** Is set by a test, to end the attempt before each new outcome of a durable call. */
   forcesReplay = false;
   /** The step whose failure has ended the handler, if a requeue may call it again. */

@@ -86,6 +86,7 @@ export class Run {
       beats: this.#beats,
       lingering: new Lingering(() => this.#handling.size < config.concurrency && !this.#stopping.signal.aborted),
       runEnded: this.#work.signal,
+      noticeStopSignal: (e, error) => this.#noticeStopSignal(e, error),
       interrupt: (e, reason) => this.#interrupt(e, reason),
     };
     this.#stopping.signal.addEventListener("abort", () => this.#journals.lingering.review());
@@ -161,6 +162,7 @@ export class Run {
     e.listItems = (step, pageToken) =>
       serviceOf(this.#worker.carillon, "steps").listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
     e.lingerMs = this.#worker.config.lingerMs;
+    e.stuckAfterMs = this.#worker.config.stuckAfterMs;
     e.scope = this.#platform.durable?.newScope(e.logger);
     e.newJournal = () => new Journal(e, new ServerStore(e, this.#journals), this.#platform.durable);
     this.#beats.add(e, grantedAt);

@@ -2,10 +2,7 @@ import { TimedOut, type Interrupted } from "./attempt-errors.js";
 import type { Delivery } from "./delivery.js";
 import type { ExecutionDelivery } from "./execution.js";
 import type { BlockingLimits, Logger } from "./platform.js";
-
-/** By default, a handler is stuck this long after its timeout, and this long after a cancellation or a lost lease. */
-export const stuckAfterTimeoutMs = 10_000;
-export const stuckAfterLossMs = 300_000;
+import { stuckAfterLossMs, stuckAfterTimeoutMs } from "./timeout.js";
 
 /** Ends a worker that has left handlers running. */
 export class HandlersStuck extends Error {

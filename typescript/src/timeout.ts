@@ -1,6 +1,10 @@
 /** The longest delay that `setTimeout` accepts, about 25 days. */
 export const maxTimerMs = 2 ** 31 - 1;
 
+/** By default, a handler is stuck this long after its timeout, and this long after a cancellation or a lost lease. */
+export const stuckAfterTimeoutMs = 10_000;
+export const stuckAfterLossMs = 300_000;
+
 /** A timer of any length that can be paused. */
 export class Countdown {
   readonly #expire: () => void;

@@ -107,8 +107,33 @@ test("a call that exceeds the timeout fails, even if it ignores its signal", asy
   const signals: AbortSignal[] = [];
   const hang = (_: string, signal: AbortSignal) => new Promise(() => signals.push(signal));
   const policy = { maxAttempts: 2, initialBackoffMs: 0, timeoutMs: 1 };
-  const job = await launch(t, routesOf((e) => e.run("hang", hang, policy).catch((error: StepFailed) => [error.timedOut, error.attempts])));
+  const routes = routesOf((e) => e.run("hang", hang, policy).catch((error: StepFailed) => [error.timedOut, error.attempts]));
+  const job = await launch(t, routes, parent, { stuckAfterMs: 1 });
   assert.deepEqual([await resultNow(job), signals.map(({ aborted }) => aborted)], [[true, 2], [true, true]]);
+});
+
+test("the retry of a step waits for a function that has timed out, and a late result counts", async (t) => {
+  const events: string[] = [];
+  const slow = async (_: string, signal: AbortSignal) => {
+    const isFirst = events.push("began") === 1;
+    await once(signal, "abort");
+    await new Promise((resolve) => setTimeout(resolve, 200)); // A retry that did not wait would begin in this time.
+    events.push("ended");
+    return isFirst ? fail() : "late";
+  };
+  const routes = routesOf((e) => e.run("slow", slow, { maxAttempts: 3, initialBackoffMs: 0, timeoutMs: 1 }));
+  const job = await launch(t, routes, parent, { stuckAfterMs: 600_000 });
+  assert.deepEqual([await resultNow(job), events], ["late", ["began", "ended", "began", "ended"]]);
+});
+
+test("a subprocess that dies just before the worker stops is not a failure of the step", async (t) => {
+  const dying = gate();
+  const die = () => (dying.open(), Promise.reject(Object.assign(new Error("killed"), { signal: "SIGTERM" })));
+  const job = await launchWith(t, connect(server.address), (e) => e.run("encode", die, single), {}, { graceMs: 600_000 });
+  await dying.opened;
+  await new Promise((resolve) => setImmediate(resolve));
+  await job.stopWorker();
+  assert.deepEqual([await journalOf(job.id), (await job.execution()).state], [[], ExecutionState.READY]);
 });
 
 test("a worker that stops does not count that as a failure of the step", async (t) => {

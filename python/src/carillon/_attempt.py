@@ -152,6 +152,7 @@ class Attempt:
         context.run(_thread_context.begin_attempt)
         context.run(running.set, self.execution)
         context.run(active.set, self)
+        context.run(_signals.notice.set, self.notice_stop_signal)
         context.run(_waiting.observer.set, self._waiting_for_result)
         context.run(_tracing.continue_trace, self.execution.headers)
         context.run(_sentry.begin_attempt, self.sentry_tags)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import math
 import os
 import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 
 FORCE_SIGNAL: int = getattr(signal, "SIGRTMIN", getattr(signal, "SIGUSR2", 0))
 """Makes a task process raise Interrupted in its task. Applications rarely use it."""
@@ -22,6 +23,9 @@ SKEW = 0.5
 
 _KILLED = {code for number in (1, 2, 15) for code in (-number, 128 + number)}
 """The exit codes of a process that SIGHUP, SIGINT or SIGTERM has ended, as Python and shells report them."""
+
+notice: contextvars.ContextVar[Callable[[BaseException], Awaitable[None]]] = contextvars.ContextVar("carillon.signals")
+"""Interrupts the running attempt if the worker's stop signal has caused an error. Only a worker sets it."""
 
 
 class Shutdown:

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 
 from . import _django_connections
 from ._attempt import Attempt, active
+from ._durable.calls import enclosing_run
 
 T = TypeVar("T")
 
@@ -68,6 +69,9 @@ class Executor(ThreadPoolExecutor):
         if attempt:
             attempt.thread_calls.add(call)
             call.add_done_callback(attempt.thread_calls.discard)
+            if step := enclosing_run(attempt.execution._carillon_journal):
+                step.thread_calls.add(call)
+                call.add_done_callback(step.thread_calls.discard)
         return call
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:

@@ -6,7 +6,7 @@ import { encodePlainJson } from "../json.js";
 import { causesAndMembers } from "../outcome.js";
 import { maxResultBytes } from "../result.js";
 import { durationFromMs, onAbort } from "../time.js";
-import { Countdown } from "../timeout.js";
+import { Countdown, stuckAfterTimeoutMs } from "../timeout.js";
 import type { Calls } from "./calls.js";
 import { describe } from "./copies.js";
 import type { Entries } from "./entries.js";
@@ -45,6 +45,7 @@ export class Functions {
     try {
       value = await (policy ? this.#callWithSignal(step, fn, policy) : this.calls.runFunction(step, () => (fn as PlainFunction)(step.key)));
     } catch (error) {
+      await this.store.noticeStopSignal(error);
       if (!this.#isFailure(error)) {
         this.entries.unreserve(name);
         if (!this.delivery.control.signal.aborted && !(error instanceof Suspended)) {
@@ -81,23 +82,36 @@ export class Functions {
     return { name, key };
   }
 
-  /** JavaScript cannot stop a function, so one that ignores its signal after the timeout is left running. */
+  /**
+   * JavaScript cannot stop a function. After its timeout, the step waits until it has ended or is stuck, so that neither a retry nor a
+   * compensation runs beside it. If it returns a value in that time, it has succeeded.
+   */
   async #callWithSignal(step: RunningStep, fn: StepFunction, { timeout }: StepPolicy): Promise<unknown> {
     const attempt = this.delivery.control.signal;
     const control = new AbortController();
     const stopListening = onAbort(attempt, () => control.abort(attempt.reason));
     let countdown: Countdown | undefined;
+    let timedOut: StepTimeout | undefined;
     try {
       return await new Promise((resolve, reject) => {
+        const giveUp = (error: StepTimeout) => {
+          this.delivery.logger.warn("a step's function ignores its signal, and is left running", {
+            ...this.delivery.logFields,
+            step: step.name,
+          });
+          reject(error);
+        };
         countdown =
           timeout &&
           new Countdown(durationMs(timeout), () => {
-            const error = new StepTimeout(`timed out after ${durationMs(timeout)} ms`);
-            reject(error);
+            const error = (timedOut = new StepTimeout(`timed out after ${durationMs(timeout)} ms`));
+            countdown = new Countdown(this.delivery.stuckAfterMs ?? stuckAfterTimeoutMs, () => giveUp(error));
             control.abort(error);
           });
         this.calls.runFunction(step, () => fn(step.key, control.signal)).then(resolve, reject);
       });
+    } catch (error) {
+      throw timedOut ?? error;
     } finally {
       countdown?.stop();
       stopListening();

@@ -23,6 +23,7 @@ export interface StoreContext {
   lingering: Lingering;
   runEnded: AbortSignal;
   interrupt: (e: ExecutionDelivery, reason: Interrupted) => void;
+  noticeStopSignal: (e: ExecutionDelivery, error: unknown) => Promise<void>;
 }
 
 /** Makes the journal calls of one attempt. */
@@ -134,6 +135,10 @@ export class ServerStore implements JournalStore {
       }
     };
     return isCurrent() ? Promise.resolve() : (this.#confirming ??= renew().finally(() => (this.#confirming = undefined)));
+  }
+
+  noticeStopSignal(error: unknown): Promise<void> {
+    return this.run.noticeStopSignal(this.e, error);
   }
 
   readonly #throwIfInterrupted = (error: CarillonError): never => {

@@ -32,6 +32,8 @@ export interface JournalStore {
   endPoll(): void;
   /** Returns once the lease is known not to have ended. */
   confirmLease(): Promise<void>;
+  /** Interrupts the attempt if the worker's own stop signal has caused the error of a function. */
+  noticeStopSignal(error: unknown): Promise<void>;
 }
 
 /** One call of the function of `Execution.run`. */

@@ -37,6 +37,8 @@ async function callServer(e: ExecutionDelivery, call: ServerCall, trace: TraceHe
       return store.record(call.name, call.entry);
     case "poll":
       return store.poll(call.poll);
+    case "noticeStopSignal":
+      return store.noticeStopSignal(unpackError(call.error));
     default:
       return store[call.method]();
   }
@@ -90,10 +92,10 @@ export class Child {
     this.jobs++;
     this.#job = { e, execution, observer: currentWaitObserver(), trace: currentTrace() };
     this.#logger = e.logger;
-    const { lingerMs, forcesReplay } = e;
+    const { lingerMs, stuckAfterMs, forcesReplay } = e;
     const trace = this.#job.trace ?? { traceparent: headers.traceparent, tracestate: headers.tracestate };
     const capturesLogs = e.log.onLines !== undefined;
-    this.#spawned.send({ carillon: "run", lease, trace, capturesLogs, measuresMemory, lingerMs, forcesReplay });
+    this.#spawned.send({ carillon: "run", lease, trace, capturesLogs, measuresMemory, lingerMs, stuckAfterMs, forcesReplay });
     // The replay happens in the child, which mutes and checks it.
     e.log.isMuted = false;
     e.forcesReplay = false;

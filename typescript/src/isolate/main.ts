@@ -66,7 +66,7 @@ async function loadHandler({ url, parentPid, args }: ToChild & { carillon: "load
   handler = found as Handler;
 }
 
-async function run({ lease, trace, capturesLogs, lingerMs, forcesReplay }: RunJob): Promise<Uint8Array> {
+async function run({ lease, trace, capturesLogs, lingerMs, stuckAfterMs, forcesReplay }: RunJob): Promise<Uint8Array> {
   const e = (current = new Execution(lease)[deliveryKey]);
   // What a handler leaves running must not write to the next job.
   const forward = (message: FromChild) => current === e && send(message);
@@ -86,8 +86,10 @@ async function run({ lease, trace, capturesLogs, lingerMs, forcesReplay }: RunJo
     poll: (poll) => request({ method: "poll", poll }),
     endPoll: () => forward({ carillon: "endPoll" }),
     confirmLease: () => request({ method: "confirmLease" }),
+    noticeStopSignal: (error) => request({ method: "noticeStopSignal", error: packError(error) }),
   };
   e.lingerMs = lingerMs;
+  e.stuckAfterMs = stuckAfterMs;
   e.forcesReplay = forcesReplay;
   e.scope = nodeRuntime.newScope(e.logger);
   e.listItems = (step, pageToken) => request({ method: "items", step, pageToken });

@@ -33,6 +33,7 @@ export interface RunJob {
   capturesLogs: boolean;
   measuresMemory: boolean;
   lingerMs: number;
+  stuckAfterMs: number | undefined;
   forcesReplay: boolean;
 }
 
@@ -51,6 +52,7 @@ export type ServerCall =
   | { method: "load" }
   | { method: "record"; name: string; entry: NewEntry }
   | { method: "poll"; poll: Poll }
+  | { method: "noticeStopSignal"; error: PackedError[] }
   | { method: "confirmLease" };
 
 export type FromChild =

@@ -1,6 +1,6 @@
 import { writeSync } from "node:fs";
 import type { BlockingLimits } from "../platform.js";
-import { stuckAfterLossMs, stuckAfterTimeoutMs } from "../stuck.js";
+import { stuckAfterLossMs, stuckAfterTimeoutMs } from "../timeout.js";
 import type { TrackedLease } from "./batch.js";
 import { Stage } from "./table.js";
 

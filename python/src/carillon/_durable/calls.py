@@ -13,11 +13,12 @@ import re
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
-from dataclasses import dataclass
+from concurrent.futures import Future
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Generic, Protocol, TypeVar, cast, get_args, get_origin
 
-from .. import _background, _django_connections, _hints, _round_trip, _values
+from .. import _background, _django_connections, _hints, _round_trip, _signals, _values
 from .._abandonable import Abandonable
 from .._databases import step_writes
 from .._databases.bridge import run_inline
@@ -99,6 +100,8 @@ class FunctionCall:
 
     journal: Journal
     step: str
+    thread_calls: set[Future[Any]] = field(default_factory=set)
+    """The unfinished calls that an async function has passed to threads."""
 
     def key(self) -> str:
         return "step:" + hashlib.sha256(f"{self.journal.key_scope}\0{self.step}".encode()).hexdigest()[:32]
@@ -275,6 +278,8 @@ class Call:
             if isinstance(error, Snooze) or not isinstance(error, Exception | TimedOut):
                 raise
             run_time = {"runTime": duration("time", time.monotonic() - began)}
+            if notice_stop_signal := _signals.notice.get(None):
+                await notice_stop_signal(error)
             if not policy:
                 return self._fail_without_policy(error, attempt, run_time)
             self._raise_if_stopped()
@@ -412,13 +417,16 @@ class AsyncCall(Call):
         task = running.start()
         branches.owner.reset(token)
         has_timed_out = await self._outlast(task, running, timeout)
+        if has_timed_out and (call := enclosing_run(journal)) and call.thread_calls:  # The retry must not run beside them.
+            calls = map(asyncio.wrap_future, call.thread_calls.copy())
+            await self._outlast(asyncio.gather(*calls, return_exceptions=True), running, None)
         del journal.functions[running]
         if values:
             return values[0]
         error = errors.pop() if errors else asyncio.CancelledError()
         raise TimedOut().with_traceback(error.__traceback__) if has_timed_out else error
 
-    async def _outlast(self, task: asyncio.Future[None], function: Abandonable, timeout: float | None) -> bool:
+    async def _outlast(self, task: asyncio.Future[Any], function: Abandonable, timeout: float | None) -> bool:
         """Waits until a function has ended, and reports whether its timeout has cancelled it."""
         has_timed_out = False
         while not task.done():

@@ -81,14 +81,16 @@ func TestConvertRejectsBadOptionsAndLargeFiles(t *testing.T) {
 	}
 }
 
-func TestEveryCallWithAScheduleWarnsOfAnAmbiguousExpression(t *testing.T) {
+func TestEveryCallWithAScheduleRefusesAnAmbiguousExpression(t *testing.T) {
 	s := startReal(t)
+	s.must("jobs", "create", "--id", "a", "--cron", "@daily")
 	const line = "0 15 10 ? * 2-6"
 	for _, args := range [][]string{
-		{"schedule", "preview", "--cron", line}, {"jobs", "create", "--id", "a", "--cron", line}, {"jobs", "update", "a", "--cron", line}, {"apply", "-f", "-"},
+		{"schedule", "preview", "--cron", line}, {"jobs", "create", "--id", "c", "--cron", line}, {"jobs", "update", "a", "--cron", line},
+		{"apply", "-f", "-"},
 	} {
 		_, errs, code := s.run(`{"id": "b", "schedule": {"cron": {"lines": ["`+line+`"]}}}`, args...)
-		if code != exit.OK || !strings.Contains(errs, "TUE-SAT") || !strings.Contains(errs, "MON-FRI") {
+		if code != exit.Usage || !strings.Contains(errs, "TUE-SAT") || !strings.Contains(errs, "MON-FRI") {
 			t.Errorf("%q: exit %d\n%s", args, code, errs)
 		}
 	}
@@ -110,14 +112,6 @@ func TestAZonePrefixReplacesTheStoredZone(t *testing.T) {
 	s := startReal(t)
 	s.must("jobs", "create", "--id", "j", "--cron", "@daily")
 	requireParts(t, s.must("jobs", "update", "j", "--cron", "CRON_TZ=Asia/Tokyo 0 9 * * *"), "Asia/Tokyo")
-}
-
-func TestExportWarnsOfAPausedJob(t *testing.T) {
-	s := startReal(t)
-	s.must("jobs", "create", "--id", "j", "--cron", "@daily")
-	s.must("jobs", "pause", "j")
-	_, warnings, _ := s.run("", "jobs", "export")
-	requireParts(t, warnings, "job j is paused")
 }
 
 // applyCrontab converts a host's crontab and applies it with the command that convert recommends.

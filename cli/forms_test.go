@@ -230,9 +230,9 @@ func TestFilesAreReadInEveryLayoutAndEncoding(t *testing.T) {
 		"{id: ID, payloadText: é, schedule: {every: {interval: 1h}}}\n",
 		"[{id: ID, payloadText: é, schedule: {every: 2h}}]\n",
 		`{"id":"ID","payloadText":"é","schedule":{"every":"2h"}}` + "\n",
-		"{\n  \"id\": \"ID\",\n  \"payloadText\": \"é\"\n}\n",
-		`{"jobs":[{"id":"ID","payloadText":"é"}]}`,
-		"[\n" + `{"id":"ID","payloadText":"é"}` + "\n]\n",
+		"{\n  \"id\": \"ID\",\n  \"payloadText\": \"é\",\n  \"schedule\": {\"every\": \"2h\"}\n}\n",
+		`{"jobs":[{"id":"ID","payloadText":"é","schedule":{"every":"2h"}}]}`,
+		"[\n" + `{"id":"ID","payloadText":"é","schedule":{"every":"2h"}}` + "\n]\n",
 	} {
 		for _, encode := range encodings {
 			for _, command := range []string{"apply -f -", "jobs import -"} {

@@ -340,7 +340,7 @@ func TestCronRunsALineAsItsUser(t *testing.T) {
 	}
 	const show = `echo "$(id -u) $(id -G) $LOGNAME $HOME" >&2`
 	if os.Geteuid() != 0 {
-		out, err := s.cronCommand("--addr", s.addr, s.save("crontab", "@daily nobody "+show)).CombinedOutput()
+		out, err := s.cronCommand("--addr", s.addr, "--source", "crontab", s.save("crontab", "@daily nobody "+show)).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), "crontab:1: only root can") {
 			t.Errorf("without privileges: %v\n%s", err, out)
 		}
@@ -431,7 +431,8 @@ func TestCronWaitsForItsServer(t *testing.T) {
 	parallel(t)
 	s := newCronSite(t)
 	file := s.save("crontab", "@daily date +%F\n") // the warning about the % shows that the file has been read
-	stopped, waiting := s.startProcess(s.cronCommand("--addr", s.addr, file)), s.startProcess(s.cronCommand("--addr", s.addr, file))
+	args := []string{"--addr", s.addr, "--source", "a", file}
+	stopped, waiting := s.startProcess(s.cronCommand(args...)), s.startProcess(s.cronCommand(args...))
 	stopped.prints("crontab:1: ")
 	stopped.stopsCleanly()
 	waiting.prints("waiting for the server")

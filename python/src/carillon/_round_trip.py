@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
-import logging
 import typing
 from collections.abc import Iterable, Iterator
 from datetime import datetime
@@ -15,11 +14,6 @@ from typing import Any, NamedTuple
 from ._hints import field_hints, is_model, is_named_tuple, is_union, item_hints, origin_of, resolve
 from ._values import SCALARS, convert, encode, parse, union_members
 from ._wire import MAX_RESULT
-
-log = logging.getLogger("carillon")
-
-_MAX_WARNINGS = 1000
-_warned: set[tuple[str, str]] = set()
 
 UNION_ADVICE = "members of its union have the same JSON form; declare one type, or give each class a Literal field that tells them apart"
 _UNDECLARED_ADVICE = "annotate it with a type that its module has at run time, not only under TYPE_CHECKING"
@@ -79,14 +73,6 @@ def encode_result(value: object, hint: Any, owner: str, if_undeclared: str = "")
     with contextlib.suppress(RecursionError):
         check(value, received, hint, "the result", if_undeclared)
     return data
-
-
-def warn_once(owner: str, path: str, message: str) -> None:
-    if (owner, path) not in _warned:
-        if len(_warned) >= _MAX_WARNINGS:
-            _warned.clear()
-        _warned.add((owner, path))
-        log.warning("%s: %s", owner, message)
 
 
 def readings(plain: Any, union: Any) -> Iterator[tuple[Any, Any]]:

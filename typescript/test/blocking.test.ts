@@ -154,7 +154,7 @@ test("at maxBlockedMs the block is reported, and only jobs with a timeout keep t
 
 test("a handler that blocks for ever ends the process, and the other jobs lose no attempt", async (t) => {
   const q = new Queue(t, server);
-  const innocent = await q.add("hang");
+  const innocent = await q.add("hang", { retry: { maxAttempts: 2 } });
   await q.add("block", { attemptTimeout: durationFromMs(1000) });
   assert.notEqual((await q.spawn({ stuckAfterMs: 1, graceMs: 0 }).ended)[0], 0);
   assert.match(q.log, /cannot be stopped.*"task":"block"/);

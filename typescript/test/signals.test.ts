@@ -55,7 +55,7 @@ test("a worker that gets two signals at once lets its handler finish", async (t)
 
 test("a later signal ends the grace", async (t) => {
   const q = new Queue(t, server);
-  const id = await q.add("obey");
+  const id = await q.add("obey", { retry: { maxAttempts: 2 } });
   const worker = q.spawn({ graceMs: 600_000 });
   await q.reaches(id, "LEASED");
   await eventually(async () => process.kill(worker.pid, "SIGTERM") && (await q.get(id)).deadline === undefined, () => "it is released");

@@ -58,7 +58,7 @@ type run struct {
 	// atHome marks the contexts of the calls that go to the worker's home.
 	atHome func(context.Context) context.Context
 	// These limit the warnings about jobs from a newer version of the application, by handler.
-	upgradeWarnings, fieldWarnings throttle.Keys
+	upgradeWarnings throttle.Keys
 	// durableWarnings limits the warnings about mistakes in durable handlers.
 	durableWarnings throttle.Keys
 	// handlers counts executions until their handler returns, and executions until

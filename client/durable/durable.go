@@ -148,7 +148,13 @@ func decode[T any](call *journal.Call, entry *carillonv1.JournalEntry, contentTy
 	if len(entry.GetResult()) == 0 || ignoresValue[T]() {
 		return value, nil
 	}
-	if value, _, err = values.Decode[T](entry.GetResult(), contentType); err != nil {
+	value, _, err = values.Decode[T](entry.GetResult(), contentType)
+	// A signal or a child's result may come from another language. A replay gets what it got before, even if that was rounded.
+	isForeign := entry.GetKind() != carillonv1.JournalKind_JOURNAL_KIND_RUN
+	if rounding := values.Rounding[T](entry.GetResult()); rounding != nil && isForeign && !call.WasRead(entry) {
+		err = rounding
+	}
+	if err != nil {
 		return value, call.Fail(fmt.Errorf("decode the stored value of %q as %s: %w", entry.GetName(), reflect.TypeFor[T](), err))
 	}
 	return value, nil

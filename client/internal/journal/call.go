@@ -209,6 +209,18 @@ func (c *Call) End() {
 	a.endTask()
 }
 
+// WasRead reports whether an earlier attempt has read an entry's outcome, because it made another durable call afterwards.
+func (c *Call) WasRead(entry *carillonv1.JournalEntry) bool {
+	c.attempt.mu.Lock()
+	defer c.attempt.mu.Unlock()
+	for _, r := range c.attempt.view.records {
+		if position := r.entry.GetPosition(); position > entry.GetFinishOrder() && position <= c.attempt.view.loadedOrder {
+			return true
+		}
+	}
+	return false
+}
+
 // Fail makes the attempt fail under its retry policy, and returns the error for the handler.
 func (c *Call) Fail(err error) error { return c.lockAndFail(err, false) }
 

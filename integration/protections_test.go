@@ -104,6 +104,15 @@ func TestAnEncryptedClusterBecomesPlaintextOnlyOnRequest(t *testing.T) {
 		old.must(append(args, "--allow-unencrypted")...)
 		requireOK(t, os.RemoveAll(target))
 	}
+
+	old.must("jobs", "create", "--id", "later", "--in", "1h")
+	undelete := []string{"backup", "undelete", "--from", old.backUp("--allow-unencrypted"), "--yes", "--other-cluster"}
+	old.must("jobs", "delete", "later")
+	old.must(undelete...)
+	plain := recoveryCLI{server: startServer(t, t.TempDir(), "--shards", "1")}
+	plain.must("jobs", "create", "--id", "later", "--in", "1h")
+	plain.fails(1, "--allow-unencrypted", undelete...)
+	plain.must(append(undelete, "--allow-unencrypted")...)
 }
 
 func TestANodeWithoutAKeyJoinsEncryptedNodesOnlyOnRequest(t *testing.T) {

@@ -2,7 +2,6 @@ package backups
 
 import (
 	"context"
-	"errors"
 	"math"
 	"os"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
-	"github.com/carillon-scheduler/carillon/internal/backup"
 	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -75,8 +73,8 @@ func createBackup(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	if !keys.Encrypts() && !c.Bool("allow-unencrypted") {
-		if err := exportControl(ctx, c.Client, refuseEncryptedCluster); err != nil {
+	if !keys.Encrypts() {
+		if err := checkPlaintextBackup(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -91,14 +89,6 @@ func createBackup(ctx context.Context, c *cmd.Call) error {
 	took := time.Since(began).Round(time.Millisecond)
 	report := CreateReport{summarizeBackup(to.String(), manifest), took.Seconds(), run.restarts}
 	return c.Print.Report(report, append(report.table(), []string{"duration", cell.Rounded(took)}))
-}
-
-func refuseEncryptedCluster(record *carillonv1.ControlRecord) error {
-	if backup.ShowsEncryptionAtRest(record) {
-		return errors.New("the cluster is encrypted at rest, but this backup would be plaintext; " +
-			"pass --encryption-key-file or --recipient, or --allow-unencrypted if you want plaintext")
-	}
-	return nil
 }
 
 // backupLimiter reads --rate. The limiter counts bytes, and allows one second's worth at once.

@@ -46,6 +46,7 @@ func undeleteCommand() *cmd.Command {
 			flags.Bool("dry-run", "Only show the plan"),
 			flags.Bool("yes", "Carry out the plan"),
 			flags.Bool("other-cluster", "Do not ask for confirmation if the backup is of another cluster"),
+			flags.Bool("allow-unencrypted", "Copy the jobs of a cluster that was encrypted at rest into one that is not"),
 		),
 		Action: cmd.Remote(undelete), Timeout: backupRequestTimeout, TimeoutPerRequest: true,
 	}
@@ -74,8 +75,10 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	applies := c.Bool("yes") && !c.Bool("dry-run")
-	err = confirmOtherCluster(ctx, c, source.ClusterID, applies)
-	if err != nil {
+	if err := checkPlaintextUndelete(ctx, c, source.ReadControl); err != nil {
+		return err
+	}
+	if err := confirmOtherCluster(ctx, c, source.Description().ClusterID, applies); err != nil {
 		return err
 	}
 	progress := newPercentage(c.Print.Notices, "reading")
@@ -84,7 +87,7 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 	options := node.BackupReadOptions{TempDir: c.String("temp-dir"), OnFatal: exitOnStoreFailure(c.Print.Notices), Progress: progress.set}
 	return read(options, func(shards []undo.Shard) error {
 		clearProgress()
-		report := &undeleteReport{RecoveryPoint: source.Time, Tenant: c.Tenant}
+		report := &undeleteReport{RecoveryPoint: source.Description().Time, Tenant: c.Tenant}
 		if !applies || !c.Print.JSON { // with -o json, standard output has only one document
 			if err := report.run(ctx, c, shards, true); err != nil {
 				return err
@@ -119,28 +122,34 @@ func confirmOtherCluster(ctx context.Context, c *cmd.Call, backupCluster string,
 
 type readShards func(node.BackupReadOptions, func([]undo.Shard) error) error
 
+// describedSource is a full backup, or a point in an archive.
+type describedSource interface {
+	Description() backup.Description
+	ReadControl(ctx context.Context, fn func(*carillonv1.ControlRecord) error) error
+}
+
 // openReadable is openRestorable for a command that only reads the shards.
-func openReadable(ctx context.Context, c *cmd.Call) (readShards, backup.Description, error) {
+func openReadable(ctx context.Context, c *cmd.Call) (readShards, describedSource, error) {
 	keys, err := backupKeys(c.Context)
 	if err != nil {
-		return nil, backup.Description{}, err
+		return nil, nil, err
 	}
 	full, continuous, err := openSource(c.Context, keys)
 	if err != nil {
-		return nil, backup.Description{}, err
+		return nil, nil, err
 	}
 	if full != nil {
 		return func(o node.BackupReadOptions, use func([]undo.Shard) error) error {
 			return node.ReadBackup(ctx, full, o, use)
-		}, full.Description(), full.CheckKey(ctx)
+		}, full, full.CheckKey(ctx)
 	}
 	point, err := findRestorePoint(c.Context, continuous)
 	if err != nil {
-		return nil, backup.Description{}, err
+		return nil, nil, err
 	}
 	return func(o node.BackupReadOptions, use func([]undo.Shard) error) error {
 		return node.ReadArchive(ctx, point, o, use)
-	}, point.Description(), nil
+	}, point, nil
 }
 
 // run makes the plan or carries it out, and prints the result.

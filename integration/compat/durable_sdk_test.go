@@ -102,10 +102,36 @@ func TestTheCurrentSDKResumesTheJournalsOfARelease(t *testing.T) {
 	})
 }
 
+// The release did not record the failure of a step without a policy, so its journal has only the refund that followed.
+func TestAnOrderThatAReleaseHasRefundedIsNotShipped(t *testing.T) {
+	withCurrentBinary(t, 5, func(t *testing.T, f *fixture) {
+		afterUpgrade(t, f, func(s *server) {
+			advance(s, wakeTime)
+			got := work(s, "caught", func(ctx context.Context, _ *client.Execution) ([]byte, error) {
+				step := func(name string) ([]byte, error) {
+					return durable.Run(ctx, name, func(context.Context) ([]byte, error) {
+						t.Errorf("the step %s ran", name)
+						return nil, nil
+					})
+				}
+				if _, err := step("charge"); err != nil {
+					return nil, err
+				}
+				outcome, err := step("ship")
+				if err != nil {
+					outcome, err = step("refund")
+				}
+				return outcome, errors.Join(err, durable.Sleep(ctx, "settle", time.Hour))
+			}, "caught")
+			expectEqual(s, "the result", got["caught"], "refunded")
+		})
+	})
+}
+
 func TestTheCurrentSDKRunsNoStepThatTheLevelCannotRecord(t *testing.T) {
 	withCurrentBinary(t, 3, func(t *testing.T, f *fixture) {
-		if f.Level == fsm.MaxLevel {
-			t.Skip("the release has all features")
+		if f.Level >= fsm.StepOutcomeLevel {
+			return // It records every kind of step.
 		}
 		must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
 			createJob(s, "too-early", "new", `"retry": {"maxAttempts": 1}`)

@@ -8,9 +8,11 @@ import type { Child, OutcomeOf, RunPolicy, SignalWaitOptions, Stored } from "./d
 import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
+import { decodeExactJson } from "./json.js";
 import { decodeResultKey, deliveryKey } from "./keys.js";
 import type { JobOptions, Kind } from "./kind.js";
 import { AttemptLog } from "./logs.js";
+import { resultOf } from "./result.js";
 import { revealSubclassMembers } from "./subclass.js";
 
 /** What setProgress takes at most, in bytes. */
@@ -25,6 +27,7 @@ export interface StepItem<Value = unknown, Result = unknown> {
   /** False if the item failed permanently or was cancelled. It then has no result, and may have an error. */
   readonly succeeded: boolean;
   readonly error: string;
+  /** Reading it throws `ResultTruncated` or `ResultUnavailable` if the result was not stored whole. */
   readonly resultBytes: Uint8Array;
   /** Returns the result as JSON, or undefined if it is empty. Throws NonRetryable if the item failed, or its result is not JSON. */
   result(): Result;
@@ -32,9 +35,9 @@ export interface StepItem<Value = unknown, Result = unknown> {
 
 function parseItem<T>(bytes: Uint8Array, name: string): T {
   try {
-    return (bytes.length > 0 ? JSON.parse(new TextDecoder().decode(bytes)) : undefined) as T;
+    return decodeExactJson(bytes) as T;
   } catch (cause) {
-    throw new NonRetryable(`${name} is not JSON: ${(cause as Error).message}`, { cause });
+    throw new NonRetryable(`${name} cannot be read as JSON: ${(cause as Error).message}`, { cause });
   }
 }
 
@@ -139,16 +142,26 @@ export class Execution {
     let pageToken = "";
     do {
       const page = await this[deliveryKey].listItems(typeof step === "string" ? step : step.name, pageToken);
-      for (const { step, item: index = 0, state, payload, result: resultBytes, error } of page.executions) {
+      for (const item of page.executions) {
+        const { step, item: index = 0, state, payload, error } = item;
         const name = `item ${index} of step ${step}`;
         const succeeded = state === ExecutionState.SUCCEEDED;
         const result = () => {
           if (!succeeded) {
             throw new NonRetryable(`${name} has no result: ${error || "it did not succeed"}`);
           }
-          return parseItem<Result>(resultBytes, `the result of ${name}`);
+          return parseItem<Result>(item.result, `the result of ${name}`);
         };
-        yield { index, value: parseItem<Value>(payload, name), succeeded, error, resultBytes, result };
+        yield {
+          index,
+          value: parseItem<Value>(payload, name),
+          succeeded,
+          error,
+          result,
+          get resultBytes() {
+            return resultOf(item);
+          },
+        };
       }
       pageToken = page.nextPageToken;
     } while (pageToken);
@@ -206,7 +219,7 @@ export class Execution {
         ? journal.start(
             name,
             () => what.job(args as never, options),
-            (bytes) => what[decodeResultKey](bytes, `child "${name}"`, loggerOf(this)),
+            (bytes, wasRead) => what[decodeResultKey](bytes, `child "${name}"`, wasRead),
           )
         : journal.start(name, () => what),
     );

@@ -184,7 +184,7 @@ export class Kind<Args = void, Result = void> {
   }
 
   /** @internal `wasRead` means that a replay must get the value that an earlier attempt did, even if it was rounded. */
-  [decodeResultKey](result: Uint8Array, source: string, wasRead: unknown = false): Result {
+  [decodeResultKey](result: Uint8Array, source: string, wasRead = false): Result {
     let value: unknown;
     try {
       value = decodeJson(result);
@@ -192,7 +192,7 @@ export class Kind<Args = void, Result = void> {
       throw new TypeError(`the result of ${source} is not JSON: ${errorText(cause)}`, { cause });
     }
     try {
-      this.#check(wasRead === true ? undefined : findRounding(result), "return it as a string");
+      this.#check(wasRead ? undefined : findRounding(result), "return it as a string");
       return this.#parseResult(value);
     } catch (cause) {
       throw new TypeError(`invalid result of ${source}: ${errorText(cause)}`, { cause });

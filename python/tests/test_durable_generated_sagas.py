@@ -26,12 +26,13 @@ class OutOfStock(Exception):
 
 
 def generate(rng: random.Random, names: "itertools.count[int]", depth: int) -> Node:
-    """A step has a policy or none, a number of calls that fail, and a duration."""
+    """A step has a policy or none, a number of calls that fail, and a duration in requests to the server. Each gather has a slow one."""
     name = f"n{next(names)}"
     if depth == 0:
-        return rng.choice(["plain", "plain", "plain", "policy", "loop", "sleep"]), name, rng.choice([0, 0, 1, 99]), rng.choice([0, 0, 0.1])
+        return rng.choice(["plain", "plain", "plain", "policy", "loop", "sleep"]), name, rng.choice([0, 0, 1, 99]), rng.choice([0, 0, 2])
     kind = rng.choice(["sequence", "gather", "gather", "group", "settled", "try", "try"])
-    return kind, name, *(generate(rng, names, rng.randrange(max(0, depth - 2), depth)) for _ in range(2))
+    slow = [("plain", f"{name} slow", 0, 12)] if kind == "gather" else []
+    return kind, name, *slow, *(generate(rng, names, rng.randrange(max(0, depth - 2), depth)) for _ in range(2))
 
 
 @dataclass
@@ -39,6 +40,7 @@ class Saga:
     """One job, over all of its attempts."""
 
     program: Node
+    client: carillon.Client
     problems: list[str] = field(default_factory=list)
     calls: Counter[str] = field(default_factory=Counter)
     running: set[object] = field(default_factory=set)
@@ -85,12 +87,13 @@ class Saga:
         if failed:
             await current().run_async(f"undo {name}", self.undo, name, failed)
 
-    async def function(self, name: str, failures: int, seconds: float) -> None:
+    async def function(self, name: str, failures: int, requests: int) -> None:
         if name in self.compensated.values():
             self.problems.append(f"{name} ran after its compensation")
         self.running.add(call := object())
         try:
-            await asyncio.sleep(seconds)
+            for _ in range(requests):
+                await self.client.handle(current().job_id).state_async()
         finally:
             self.running.remove(call)
         self.calls[name] += 1
@@ -108,7 +111,7 @@ class Saga:
 
 @pytest.mark.parametrize("linger", [0, 60], ids=["suspended", "lingering"])
 def test_a_compensation_follows_the_running_functions_and_its_step_never_runs_again(app, work, linger):
-    sagas = [Saga(generate(random.Random(seed), itertools.count(), 3)) for seed in SEEDS]
+    sagas = [Saga(generate(random.Random(seed), itertools.count(), 3), app.client) for seed in SEEDS]
 
     @app.task(retry=carillon.Retry(first_delay=0.001, factor=1))
     async def generated(seed):

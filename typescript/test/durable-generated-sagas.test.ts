@@ -1,7 +1,6 @@
 // Runs generated handlers whose steps fail in parallel branches, with and without a policy, and checks each compensation.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { Kind, route, Snooze, StepFailed, type Execution } from "@carillon-scheduler/client/node";
 import { client, day, resultNow, server } from "./durable-jobs.js";
 import { seeded } from "./durable-programs.js";
@@ -9,7 +8,8 @@ import { quiet } from "./server.js";
 
 const tries = 3;
 
-type Step = { op: "plain" | "policy" | "loop" | "sleep"; name: string; failures: number; ms: number };
+/** A step has a number of calls that fail, and a duration in requests to the server. */
+type Step = { op: "plain" | "policy" | "loop" | "sleep"; name: string; failures: number; requests: number };
 type Part = Step | { op: "sequence" | "all" | "settled" | "try"; name: string; parts: [Part, Part] };
 
 class OutOfStock extends Error {
@@ -21,7 +21,7 @@ class OutOfStock extends Error {
 function generate(random: (limit: number) => number, name: string, depth: number): Part {
   const pick = <const T>(...choices: T[]) => choices[random(choices.length)]!;
   if (depth <= 0) {
-    return { op: pick("plain", "plain", "plain", "policy", "loop", "sleep"), name, failures: pick(0, 0, 1, 99), ms: pick(0, 0, 200) };
+    return { op: pick("plain", "plain", "plain", "policy", "loop", "sleep"), name, failures: pick(0, 0, 1, 99), requests: pick(0, 0, 2) };
   }
   const part = (i: number) => generate(random, `${name}.${i}`, depth - 1 - random(2));
   return { op: pick("sequence", "all", "all", "settled", "try", "try"), name, parts: [part(0), part(1)] };
@@ -67,7 +67,7 @@ class Saga {
       case "sequence":
         return perform(part.parts[0]).then(() => perform(part.parts[1]));
       case "all":
-        return Promise.all(part.parts.map(perform));
+        return Promise.all([perform({ op: "plain", name: `${part.name} slow`, failures: 0, requests: 12 }), ...part.parts.map(perform)]);
       case "settled": {
         const branches = part.parts.map(perform);
         return Promise.allSettled(branches).then(() => Promise.all(branches));
@@ -97,10 +97,12 @@ class Saga {
     }
   }
 
-  async #call({ op, name, failures, ms }: Step): Promise<void> {
+  async #call({ op, name, failures, requests }: Step): Promise<void> {
     const call = {};
     this.#running.add(call);
-    await delay(ms);
+    for (let i = 0; i < requests; i++) {
+      await client.executions.listExecutions({ jobId: name.replaceAll(" ", "-") });
+    }
     this.#running.delete(call);
     const calls = (this.#calls.get(name) ?? 0) + 1;
     this.#calls.set(name, calls);

@@ -955,7 +955,8 @@ type ListFailuresResponse struct {
 	// Set if failures before this time may be missing although the request asks for them, because the server no longer has
 	// the events that recorded them.
 	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
-	// How far back the search has got. The next page continues from this time. Unset on the last page.
+	// How far back the search has got. The next page continues from this time. Unset on the last page, and unless the caller
+	// may read all tenants and queues.
 	SearchedTo    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=searched_to,json=searchedTo,proto3" json:"searched_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -701,7 +701,7 @@ type EventConsumer struct {
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// When the checkpoint was last stored.
 	CommitTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=commit_time,json=commitTime,proto3" json:"commit_time,omitempty"`
-	// The age of the oldest event after the checkpoint, or 0 if there is none.
+	// The age of the oldest event after the checkpoint that the caller may read, or 0 if there is none.
 	Lag *durationpb.Duration `protobuf:"bytes,7,opt,name=lag,proto3" json:"lag,omitempty"`
 	// Set if the checkpoint can no longer be read from, so that the consumer must be reset.
 	Expired bool `protobuf:"varint,8,opt,name=expired,proto3" json:"expired,omitempty"`

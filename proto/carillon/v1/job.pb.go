@@ -195,8 +195,9 @@ func (Repeat) EnumDescriptor() ([]byte, []int) {
 }
 
 // Overlap is the concurrency policy of a recurring job. It applies when an occurrence falls due while an earlier one is
-// still ready, running or waiting for a retry. Triggered executions and requeued dead letters neither block others nor
-// are blocked; for triggers, see JobSpec.strict_overlap.
+// still ready, running or waiting for a retry. Unless the policy is OVERLAP_ALLOW, a trigger is refused meanwhile, a triggered
+// execution blocks like a scheduled one, and so does a running execution of a deleted job with the same id. Backfills and requeued dead
+// letters neither block others nor are blocked.
 type Overlap int32
 
 const (
@@ -977,17 +978,18 @@ func (x *Exclusions) GetLines() []string {
 }
 
 // RetryPolicy configures retries with exponential backoff. The delay before attempt n+1 is min(first_delay *
-// (factor_thousandths/1000)^(n-1), max_delay), varied by jitter. With the defaults, the delays are about 1, 2, 4 and 8
-// s.
+// (factor_thousandths/1000)^(n-1), max_delay), varied by jitter. With the defaults, the delays double from 1 s to 10
+// minutes, and the last attempt comes after about 107 minutes. A job keeps the defaults of the version that created it.
 type RetryPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The maximum number of attempts, including the first: 1 to 1,000. Default: 5.
+	// The maximum number of attempts, including the first: 1 to 1,000. Default: 20. If it is 1, an attempt that is interrupted, as at a
+	// worker's shutdown, makes a dead letter. Otherwise such an attempt does not count.
 	MaxAttempts uint32 `protobuf:"varint,1,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// The delay before the second attempt, at most 24 h. Default: 1 s.
 	FirstDelay *durationpb.Duration `protobuf:"bytes,2,opt,name=first_delay,json=firstDelay,proto3" json:"first_delay,omitempty"`
 	// The backoff multiplier in thousandths, from 1000 (constant delay) to 10000. Default: 2000, which doubles the delay.
 	FactorThousandths uint32 `protobuf:"varint,3,opt,name=factor_thousandths,json=factorThousandths,proto3" json:"factor_thousandths,omitempty"`
-	// The upper limit on the delay, at most 7 days. Default: 1 h or first_delay, whichever is longer.
+	// The upper limit on the delay, at most 7 days. Default: 10 minutes or first_delay, whichever is longer.
 	MaxDelay *durationpb.Duration `protobuf:"bytes,4,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
 	// The jitter in thousandths of the delay, 0 to 1000. Default: 100, or 10 %. It is deterministic, derived from the
 	// execution's id and the attempt number.
@@ -996,11 +998,11 @@ type RetryPolicy struct {
 	// POISONED, even if it has attempts left. A lease is lost when it expires without a result. Any worker report other
 	// than a heartbeat resets the count. Default: 3.
 	MaxLost uint32 `protobuf:"varint,6,opt,name=max_lost,json=maxLost,proto3" json:"max_lost,omitempty"`
-	// The time limit for all attempts together, counted from the start of the first: 1 s to 1 year. An execution whose next
-	// attempt would be due later becomes a dead letter instead. Default: no limit.
+	// The time limit for all attempts together, counted from the start of the first: 1 s to 1 year. No attempt starts later;
+	// the execution becomes a dead letter instead. Default: no limit.
 	MaxElapsed *durationpb.Duration `protobuf:"bytes,7,opt,name=max_elapsed,json=maxElapsed,proto3" json:"max_elapsed,omitempty"`
-	// Start no attempt after max_elapsed, even if it was snoozed, or was due in time and then had to wait for a worker, a limit or a
-	// pause. The execution becomes a dead letter when it would otherwise start.
+	// If false, an attempt may still start after max_elapsed if it was snoozed, or was due in time and then had to wait for a worker, a
+	// limit or a pause. On a queue, it applies only together with the queue's own max_elapsed. Default: true.
 	StrictMaxElapsed *bool `protobuf:"varint,8,opt,name=strict_max_elapsed,json=strictMaxElapsed,proto3,oneof" json:"strict_max_elapsed,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -1157,12 +1159,12 @@ type JobSpec struct {
 	// as it is to an id. The key is readable in the job's id, and so in logs and events: keep secrets and personal data out of it.
 	UniqueKey string `protobuf:"bytes,63,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
 	// If a job of the same tenant and queue with this key has not started yet, replace its definition and its time; otherwise
-	// create the job. A job that is already due is cancelled, and its replacement has a new id. At most 128 bytes. Only for
+	// create the job. A job that is already due is cancelled, and its replacement has a new id. If the key's previous job has started,
+	// the new one waits for its running attempt and takes the place of its retries. At most 128 bytes. Only for
 	// creating a one-shot job without an id. The key is readable in the job's id, and so in logs and events: keep secrets and
 	// personal data out of it.
 	DebounceKey string `protobuf:"bytes,64,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
-	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
-	// jobs only.
+	// Do not set this. Clients up to version 0.5.0 use it to make overlap cover triggers, which it now does for every new job.
 	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	// Begin the job's id with a {tag} derived from fairness_key. All such jobs with the same key are then in one shard,
 	// which makes a queue's per-key limits exact. Only for creating a job without a unique or debounce key. The fairness key
@@ -1171,8 +1173,8 @@ type JobSpec struct {
 	// With debounce_key: the job is due at most this long after it was first created, however often it is replaced. Once it is due,
 	// it keeps its id and its place in the queue, and only its definition is replaced. 1 s to 1 year. Default: no limit.
 	DebounceMaxWait *durationpb.Duration `protobuf:"bytes,67,opt,name=debounce_max_wait,json=debounceMaxWait,proto3" json:"debounce_max_wait,omitempty"`
-	// With debounce_key: cancel the retries of the key's previous job, so that it cannot run after this one. An attempt that is
-	// running may finish.
+	// With debounce_key: also cancel the key's previous job if it is a workflow or has durable steps, instead of waiting for it to finish.
+	// An attempt that is running may finish.
 	SupersedeRetries bool `protobuf:"varint,68,opt,name=supersede_retries,json=supersedeRetries,proto3" json:"supersede_retries,omitempty"`
 	// Jobs of one tenant and queue with the same key run one at a time, in the order in which they were accepted. At most 128
 	// bytes. Only for creating a one-shot job without tag_id or a unique or debounce key. The job's id then begins with a {tag}
@@ -1515,7 +1517,7 @@ type Step struct {
 	ContentType string `protobuf:"bytes,12,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
 	// Headers, which are added to the job's and replace those with the same key.
 	Headers map[string]string `protobuf:"bytes,13,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The retry policy, which replaces the job's as a whole. Default: the job's.
+	// The retry policy. Unset fields follow the job's.
 	Retry *RetryPolicy `protobuf:"bytes,14,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The lease duration. Default: the job's.
 	Lease *durationpb.Duration `protobuf:"bytes,15,opt,name=lease,proto3" json:"lease,omitempty"`
@@ -1786,8 +1788,8 @@ type Job struct {
 	UniqueKey string `protobuf:"bytes,63,opt,name=unique_key,json=uniqueKey,proto3" json:"unique_key,omitempty"`
 	// The debounce key that the job was created with.
 	DebounceKey string `protobuf:"bytes,64,opt,name=debounce_key,json=debounceKey,proto3" json:"debounce_key,omitempty"`
-	// Whether overlap also covers triggered executions, and executions of a deleted job that had the same id. Recurring
-	// jobs only.
+	// Whether overlap covers triggers. It is false for a job that was created by version 0.5.0 or earlier without this option, until an
+	// update sets the job's overlap.
 	StrictOverlap bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3" json:"strict_overlap,omitempty"`
 	// The fields of retry that the job sets itself. Send this, not retry, to write the job back without detaching it from
 	// its queue's policy. Present whenever retry is, except from servers before API revision 3.
@@ -2460,7 +2462,7 @@ type JobPatch struct {
 	PayloadText *string `protobuf:"bytes,61,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
 	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,62,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
-	// Whether overlap also covers triggers and earlier jobs with the same id.
+	// Do not set this; see JobSpec.strict_overlap.
 	StrictOverlap *bool `protobuf:"varint,65,opt,name=strict_overlap,json=strictOverlap,proto3,oneof" json:"strict_overlap,omitempty"`
 	// The new steps, which replace all existing ones. Runs that have started keep theirs. To remove them, name the field in
 	// update_mask and leave it empty.

@@ -882,7 +882,8 @@ type ListJobsResponse struct {
 	// With newest_first: set if jobs that were created before this time may be missing, because the server no longer has their events.
 	// The last page then also has the warning events_trimmed.
 	KnownFrom *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_from,json=knownFrom,proto3" json:"known_from,omitempty"`
-	// With newest_first: how far back the search has got. The next page continues from this time. Unset on the last page.
+	// With newest_first: how far back the search has got. The next page continues from this time. Unset on the last page, and
+	// unless the caller may read all tenants and queues.
 	SearchedTo    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=searched_to,json=searchedTo,proto3" json:"searched_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -39,7 +39,7 @@ type Queue struct {
 	PauseReason string `protobuf:"bytes,4,opt,name=pause_reason,json=pauseReason,proto3" json:"pause_reason,omitempty"`
 	// How long to keep finished executions of jobs that set no retention of their own. If unset, the default applies.
 	Retention *durationpb.Duration `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
-	// How long to keep dead letters. Default: 30 days.
+	// How long to keep dead letters. A change applies to later ones. Default: until they are requeued or purged.
 	DeadRetention *durationpb.Duration `protobuf:"bytes,6,opt,name=dead_retention,json=deadRetention,proto3" json:"dead_retention,omitempty"`
 	// Descriptive labels, with the same limits as a job's labels.
 	Labels map[string]string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`

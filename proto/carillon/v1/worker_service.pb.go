@@ -369,7 +369,8 @@ type Lease struct {
 	ReceivedOrder *uint32 `protobuf:"varint,27,opt,name=received_order,json=receivedOrder,proto3,oneof" json:"received_order,omitempty"`
 	// Whether the execution is an occurrence of a cron or interval schedule, and so shares its job_id with others.
 	Recurring bool `protobuf:"varint,45,opt,name=recurring,proto3" json:"recurring,omitempty"`
-	// Whether the execution becomes a dead letter unless this attempt succeeds or is reported as unstarted; see JobSpec.at_most_once.
+	// Whether a release makes the execution a dead letter unless it is reported as unstarted. That is so if the job has at_most_once, or if
+	// its retry policy has only one attempt.
 	AtMostOnce bool `protobuf:"varint,60,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"`
 	// Whether losing this lease would make the execution a dead letter. A worker that prefetches should start or release it at once.
 	LastChance    bool `protobuf:"varint,61,opt,name=last_chance,json=lastChance,proto3" json:"last_chance,omitempty"`
@@ -1327,7 +1328,7 @@ func (x *Snoozed) GetReceivedOrder() uint32 {
 // Released returns the execution to its queue, where it is ready again immediately. The attempt is not counted.
 type Released struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The handler was never called. Without this, an at-most-once execution becomes a dead letter instead.
+	// The handler was never called. Without this, the execution becomes a dead letter if its lease has at_most_once.
 	Unstarted     bool `protobuf:"varint,1,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1089,8 +1089,6 @@ type Item struct {
 	JobId           string                 `protobuf:"bytes,22,opt,name=job_id,json=jobId,proto3" json:"job_id,omitempty"`
 	Create          v1.CreateOutcome       `protobuf:"varint,23,opt,name=create,proto3,enum=carillon.storage.v1.CreateOutcome" json:"create,omitempty"`
 	Version         uint64                 `protobuf:"varint,24,opt,name=version,proto3" json:"version,omitempty"`
-	HasOtherHandler bool                   `protobuf:"varint,25,opt,name=has_other_handler,json=hasOtherHandler,proto3" json:"has_other_handler,omitempty"`
-	RetryingJobId   string                 `protobuf:"bytes,26,opt,name=retrying_job_id,json=retryingJobId,proto3" json:"retrying_job_id,omitempty"`
 	Undeleted       *v1.UndeleteResult     `protobuf:"bytes,27,opt,name=undeleted,proto3" json:"undeleted,omitempty"`
 	Notes           *v1.RequeueNotes       `protobuf:"bytes,28,opt,name=notes,proto3" json:"notes,omitempty"`
 	Entry           *v1.JournalEntry       `protobuf:"bytes,29,opt,name=entry,proto3" json:"entry,omitempty"`
@@ -1218,20 +1216,6 @@ func (x *Item) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
-}
-
-func (x *Item) GetHasOtherHandler() bool {
-	if x != nil {
-		return x.HasOtherHandler
-	}
-	return false
-}
-
-func (x *Item) GetRetryingJobId() string {
-	if x != nil {
-		return x.RetryingJobId
-	}
-	return ""
 }
 
 func (x *Item) GetUndeleted() *v1.UndeleteResult {
@@ -4430,7 +4414,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x04more\x18\n" +
 	" \x01(\bR\x04more\x121\n" +
 	"\x03put\x18\v \x01(\x0e2\x1f.carillon.storage.v1.PutOutcomeR\x03put\x12\x1e\n" +
-	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\xe1\x06\n" +
+	"\vnext_due_ms\x18\f \x01(\x03R\tnextDueMs\"\x99\x06\n" +
 	"\x04Item\x126\n" +
 	"\arefusal\x18\x01 \x01(\v2\x1c.carillon.cluster.v1.RefusalR\arefusal\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1d\n" +
@@ -4446,13 +4430,11 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05taken\x18\x15 \x01(\v2!.carillon.storage.v1.PermitsTakenR\x05taken\x12\x15\n" +
 	"\x06job_id\x18\x16 \x01(\tR\x05jobId\x12:\n" +
 	"\x06create\x18\x17 \x01(\x0e2\".carillon.storage.v1.CreateOutcomeR\x06create\x12\x18\n" +
-	"\aversion\x18\x18 \x01(\x04R\aversion\x12*\n" +
-	"\x11has_other_handler\x18\x19 \x01(\bR\x0fhasOtherHandler\x12&\n" +
-	"\x0fretrying_job_id\x18\x1a \x01(\tR\rretryingJobId\x12A\n" +
+	"\aversion\x18\x18 \x01(\x04R\aversion\x12A\n" +
 	"\tundeleted\x18\x1b \x01(\v2#.carillon.storage.v1.UndeleteResultR\tundeleted\x127\n" +
 	"\x05notes\x18\x1c \x01(\v2!.carillon.storage.v1.RequeueNotesR\x05notes\x127\n" +
 	"\x05entry\x18\x1d \x01(\v2!.carillon.storage.v1.JournalEntryR\x05entry\x12<\n" +
-	"\ajournal\x18\x1e \x01(\v2\".carillon.storage.v1.JournalStatusR\ajournal\"\xa1\x01\n" +
+	"\ajournal\x18\x1e \x01(\v2\".carillon.storage.v1.JournalStatusR\ajournalJ\x04\b\x19\x10\x1aJ\x04\b\x1a\x10\x1b\"\xa1\x01\n" +
 	"\aRefusal\x124\n" +
 	"\x04code\x18\x01 \x01(\x0e2 .carillon.cluster.v1.RefusalCodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +

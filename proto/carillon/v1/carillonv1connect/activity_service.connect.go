@@ -74,7 +74,8 @@ type ActivityServiceClient interface {
 	//
 	//   GET /v1/jobs/report/explain
 	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
-	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name.
+	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name. It has only the
+	// queues that ListQueues would show to the caller, and their workers.
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
@@ -240,7 +241,8 @@ type ActivityServiceHandler interface {
 	//
 	//   GET /v1/jobs/report/explain
 	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
-	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name.
+	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name. It has only the
+	// queues that ListQueues would show to the caller, and their workers.
 	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
 	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)

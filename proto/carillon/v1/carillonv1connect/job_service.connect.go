@@ -133,7 +133,8 @@ type JobServiceClient interface {
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
 	// TriggerJob runs a job now by creating one extra execution. A one-shot job that has not run yet would then run twice, so it is
 	// refused with failed_precondition; to run it early, update its schedule. A trigger does not affect the schedule, and also works for a
-	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has strict_overlap and an
+	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has a unique or debounce key, or an
+	// overlap policy and an
 	// active execution.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
 	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
@@ -424,7 +425,8 @@ type JobServiceHandler interface {
 	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
 	// TriggerJob runs a job now by creating one extra execution. A one-shot job that has not run yet would then run twice, so it is
 	// refused with failed_precondition; to run it early, update its schedule. A trigger does not affect the schedule, and also works for a
-	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has strict_overlap and an
+	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has a unique or debounce key, or an
+	// overlap policy and an
 	// active execution.
 	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
 	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that

@@ -60,6 +60,7 @@ type QueueServiceClient interface {
 	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
 	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
 	// ready executions or, with all_states, running, retrying or dead ones. A queue without settings has version 0.
+	// A caller who is limited to some tenants gets the queues that these use, and those with settings that its grants name.
 	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
 	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
 	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version
@@ -160,6 +161,7 @@ type QueueServiceHandler interface {
 	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
 	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
 	// ready executions or, with all_states, running, retrying or dead ones. A queue without settings has version 0.
+	// A caller who is limited to some tenants gets the queues that these use, and those with settings that its grants name.
 	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
 	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
 	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version

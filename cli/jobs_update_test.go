@@ -32,16 +32,14 @@ func TestUpdateChangesOnlyWhatItsFlagsName(t *testing.T) {
 		change func()
 	}{
 		{"--max-attempts 10", func() { want.Retry.MaxAttempts = 10 }},
-		{"--retry-max-elapsed 1m", func() { want.Retry.MaxElapsed = minute }},
-		{"--strict-max-elapsed", func() { want.Retry.StrictMaxElapsed = new(true) }},
-		{"--strict-max-elapsed=false", func() { want.Retry.StrictMaxElapsed = nil }},
-		{"--clear retry.max-elapsed", func() { want.Retry.MaxElapsed = nil }},
+		{"--retry-max-elapsed 1m", func() { want.Retry.MaxElapsed, want.Retry.StrictMaxElapsed = minute, new(true) }},
+		{"--strict-max-elapsed=false", func() { want.Retry.StrictMaxElapsed = new(false) }},
+		{"--clear retry.max-elapsed", func() { want.Retry.MaxElapsed, want.Retry.StrictMaxElapsed = nil, nil }},
 		{"--retry-delay 6h", func() {
 			want.Retry.FirstDelay, want.Retry.MaxDelay = durationpb.New(6*time.Hour), durationpb.New(6*time.Hour)
 		}},
 		{"--max-runs 50", func() { want.Schedule.GetEvery().MaxRuns = 50 }},
-		{"--attempt-timeout 1m --strict-overlap", func() { want.AttemptTimeout, want.StrictOverlap = minute, true }},
-		{"--strict-overlap=false", func() { want.StrictOverlap = false }},
+		{"--attempt-timeout 1m", func() { want.AttemptTimeout = minute }},
 		{"--payload-json [1]", func() { want.Payload = []byte("[1]") }},
 		{"--label d=3", func() { want.Labels["d"] = "3" }},
 		{"--clear labels.a-b", func() { delete(want.Labels, "a-b") }},

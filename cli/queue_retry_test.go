@@ -59,7 +59,7 @@ func TestWithoutAQueuesPolicyExportsAndPlansShowTheDefaults(t *testing.T) {
 		t.Errorf("the export has a setting that the job leaves to its queue:\n%s", out)
 	}
 	s.expect(exported, "apply -f -", exit.OK, "1 updated")
-	s.expect("", "jobs get plain", exit.OK, "5 attempts")
+	s.expect("", "jobs get plain", exit.OK, "20 attempts")
 }
 
 func TestApplyChangesARetrySettingThatEqualsTheInheritedValue(t *testing.T) {

@@ -277,7 +277,8 @@ func (m *modelTest) redefine(j *modelJob) {
 		changed.modelSettings = changed.withSafeDefaults()
 	}
 	cmd := &storagev1.Command{PutJob: &storagev1.PutJob{Job: changed.definition()}}
-	if m.queueAttempts == 0 && changed.ownAttempts() == j.ownAttempts() && changed.maxLost == j.maxLost && changed.maxElapsed == j.maxElapsed {
+	if m.queueAttempts == 0 && changed.ownAttempts() == j.ownAttempts() && changed.maxLost == j.maxLost &&
+		changed.maxElapsed == j.maxElapsed {
 		changed.followsQueue = j.followsQueue // while the queue has no policy, a pin alone is no change
 	}
 	if dead := m.updatableDeadLetter(j); dead != nil && (len(dead.steps) > 0) == (len(changed.steps) > 0) {

@@ -18,10 +18,11 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// notSettings are the fields of JobSpec that identify a job, are options of a create, or are another form of its payload.
+// notSettings are the fields of JobSpec that identify a job, are options of a create, are another form of its payload, or are sent only by
+// older clients.
 var notSettings = []string{
 	"id", "tenant", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id", "payload_text", "payload_json",
-	"sequence_key", "sequence_on_failure", "start_paused",
+	"sequence_key", "sequence_on_failure", "strict_overlap", "start_paused",
 }
 
 // samples holds a valid JSON value other than the default for each type, and for each field that needs one of its own.
@@ -30,7 +31,7 @@ var samples = map[string]string{
 	"labels": `{"a": "b"}`, "headers": `{"a": "b"}`,
 	"schedule": `{"spread": "60s", "maxFiresPerDay": 50, "every": {"interval": "7200s", "anchor": "2020-01-01T00:00:00Z"}}`,
 	"retry": `{"maxAttempts": 7, "firstDelay": "2s", "factorThousandths": 3000, "maxDelay": "60s", "jitterThousandths": 7, "maxLost": 2,
-		"maxElapsed": "7200s", "strictMaxElapsed": true}`,
+		"maxElapsed": "7200s", "strictMaxElapsed": false}`,
 	"steps": `[{"name": "a", "queue": "q", "priority": 0, "payload": "AP8=", "contentType": "a/b", "headers": {"a": "b"},
 			"retry": {"maxAttempts": 5}, "lease": "60s", "attemptTimeout": "60s"},
 		{"name": "b", "after": ["a"], "forEach": "a", "parallelism": 7, "retry": {}},

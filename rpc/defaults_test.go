@@ -62,8 +62,9 @@ func TestAJobIsRetriedForOverAnHourByDefault(t *testing.T) {
 
 func TestARequestThatIsRetriedAcrossTheUpgradeGetsItsResult(t *testing.T) {
 	for _, settings := range []string{
-		`"priority": 1`, `"retry": {"maxAttempts": 5}`, `"retry": {"maxAttempts": 20, "maxDelay": "600s"}`, `"retry": {"firstDelay": "1800s"}`,
-		`"retry": {"maxElapsed": "60s"}`, `"retry": {"maxElapsed": "60s", "strictMaxElapsed": true}`,
+		`"priority": 1`, `"retry": {"maxAttempts": 5}`, `"retry": {"maxAttempts": 20, "maxDelay": "600s"}`,
+		`"retry": {"firstDelay": "1800s"}`, `"retry": {"maxElapsed": "60s"}`,
+		`"retry": {"maxElapsed": "60s", "strictMaxElapsed": true}`,
 		`"steps": [{"name": "a", "retry": {"firstDelay": "2s"}}]`,
 	} {
 		s := sceneBeforeUpgrade(t)
@@ -95,7 +96,8 @@ func TestARetriedCreateMaySpellOutADefaultButNotChangeIt(t *testing.T) {
 	s.add(minutely(`"priority": 1`))
 	s.add(minutely(`"priority": 1, "retry": {"maxAttempts": 20, "maxDelay": "600s"}`))
 	for _, retry := range []string{`{"maxAttempts": 5}`, `{"maxDelay": "3600s"}`, `{"maxAttempts": 5, "maxDelay": "3600s"}`} {
-		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: specOf(minutely(`"id": "j", "priority": 1, "retry": ` + retry))})
+		job := specOf(minutely(`"id": "j", "priority": 1, "retry": ` + retry))
+		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job})
 		if fields := conflictFields(t, err); !slices.Equal(fields, []string{"retry"}) {
 			t.Errorf("with %s, the conflict names %v", retry, fields)
 		}
@@ -138,7 +140,8 @@ func TestAStoredJobKeepsItsDefaultsThroughPutsAndUpdates(t *testing.T) {
 
 func TestAPutWithoutTheFormerOptionsLeavesAStoredJobStrict(t *testing.T) {
 	s := sceneBeforeUpgrade(t)
-	s.put("j", specOf(minutely(`"overlap": "OVERLAP_SKIP", "strictOverlap": true, "retry": {"maxElapsed": "60s", "strictMaxElapsed": true}`)))
+	s.put("j", specOf(minutely(`"overlap": "OVERLAP_SKIP", "strictOverlap": true,
+		"retry": {"maxElapsed": "60s", "strictMaxElapsed": true}`)))
 	s.upgrade()
 	got := s.put("j", specOf(minutely(`"overlap": "OVERLAP_SKIP", "retry": {"maxElapsed": "60s"}`)))
 	if got.Outcome != carillonv1.PutOutcome_PUT_OUTCOME_UNCHANGED || !got.Job.StrictOverlap || !got.Job.Retry.GetStrictMaxElapsed() {

@@ -42,14 +42,14 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
     app.workflow(first, app.step("b", for_each=first, parallelism=2), app.step("c", payload_from=first, when="always")).enqueue()
     app.workflow(first, run_timeout=60).enqueue()
     bounds = dict(start=SOON, end=SOON + timedelta(days=30), max_runs=3, spread=5, max_fires_per_day=100)
-    policies = dict(overlap="skip", strict_overlap=True, catch_up="all", catch_up_window=600, catch_up_per_minute=5, pause_after_failures=2)
+    policies = dict(overlap="skip", catch_up="all", catch_up_window=600, catch_up_per_minute=5, pause_after_failures=2)
     app.job("a").schedule(queue, every=3600, anchor=SOON, **bounds, **policies)
     exclusions = dict(exclude_dates="2030-12-24", exclude_weekdays="SUN", exclude_cron="* * 1 * *")
     app.job("a").schedule(queue, cron="0 2 * * *", zone="UTC", gap="skip", repeat="last", dialect="standard", **bounds, **exclusions)
 
     sent, fields = [call.body["job"] for call in proxy.calls if "job" in call.body], dict(proto_fields("JobSpec"))
     assert ("schedule", "cron", "exclude", "dates") in fields
-    assert [path for path in fields if not has(sent, path)] == []
+    assert [path for path in fields if not has(sent, path)] == [("strictOverlap",)]  # only clients up to 0.5.0 send it
 
 
 def test_no_field_is_sent_to_a_server_that_would_ignore_it():

@@ -162,7 +162,7 @@ func SpecIn(job *carillonv1.Job) *carillonv1.JobSpec {
 			to.Set(fields.Get(i), from.Get(source))
 		}
 	}
-	spec.UniqueKey, spec.DebounceKey = "", ""
+	spec.UniqueKey, spec.DebounceKey, spec.StrictOverlap = "", "", false
 	return proto.CloneOf(spec)
 }
 

@@ -31,7 +31,7 @@ func createCommand() *cmd.Command {
 			# Enqueue a sync now, unless one is already waiting or running.
 			carillon jobs create --unique-key sync-42
 			# Rebuild an index 30 seconds after the last of a burst of edits, and at least every five minutes.
-			carillon jobs create --debounce-key index-42 --in 30s --debounce-max-wait 5m --supersede-retries
+			carillon jobs create --debounce-key index-42 --in 30s --debounce-max-wait 5m
 			# Run an account's jobs one at a time, in the order of their creation.
 			carillon jobs create --queue ledger --sequence-key account-42 --payload debit
 			# Enqueue a job and wait for its result.
@@ -54,7 +54,7 @@ func createCommand() *cmd.Command {
 				Sets("debounce_key"),
 			flags.String("debounce-max-wait", "Postpone a debounced job for at most this `DURATION` after it was first created (default: no limit)").
 				Sets("debounce_max_wait"),
-			flags.Bool("supersede-retries", "Cancel the retries of the previous job with the same --debounce-key, so that it cannot run after this one").
+			flags.Bool("supersede-retries", "Cancel a workflow or durable job with the same --debounce-key instead of waiting for it").
 				Sets("supersede_retries"),
 			flags.String("sequence-key", "Run the queue's one-shot jobs with this `KEY` one at a time, in order. The key is readable in the job ID").
 				Sets("sequence_key"),

@@ -33,8 +33,6 @@ var jobFields = slices.Concat([]flags.Flag{
 		DefaultText("60").In(when).Sets("catch_up_per_minute"),
 	flags.String("overlap", "`POLICY` when an earlier execution is unfinished: allow, skip, queue-one, queue-all or cancel-running (default: allow)").
 		In(when).AllowEmpty().Sets("overlap"),
-	flags.Bool("strict-overlap", "Apply --overlap to triggered executions too, and to those of a deleted job with the same ID").
-		In(when).Sets("strict_overlap"),
 	flags.Int64("pause-after-failures", "Pause the job after `N` consecutive dead letters").
 		DefaultText("never").In(failure).Sets("pause_after_failures"),
 	flags.String("start-deadline", "Expire an execution that has not started within this `DURATION` of its scheduled time").
@@ -91,7 +89,6 @@ func jobRows(c *cmd.Call, j *carillonv1.Job) [][]string {
 		{"catch-up window", cell.Duration(j.GetCatchUpWindow())},
 		{"catch-up per minute", shownIf(j.GetCatchUpPerMinute() > 0, j.GetCatchUpPerMinute())},
 		{"overlap", shownIf(j.GetOverlap() > carillonv1.Overlap_OVERLAP_ALLOW, statename.Of(j.GetOverlap()))},
-		{"strict overlap", shownIf(j.GetStrictOverlap(), "yes")},
 		{"pause after failures", shownIf(j.GetPauseAfterFailures() > 0, j.GetPauseAfterFailures())},
 		{"priority", shownIf(j.Priority != nil, j.GetPriority())},
 		{"unique key", j.GetUniqueKey()},

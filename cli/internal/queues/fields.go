@@ -23,7 +23,7 @@ const keyScope = " and shard; cluster-wide with --exact-key-limits"
 
 // queueFields are the flags for the fields that Queue and QueuePatch share.
 var queueFields = slices.Concat([]flags.Flag{
-	flags.String("dead-retention", "Keep dead letters for this `DURATION`").Sets("dead_retention"),
+	flags.String("dead-retention", "Keep dead letters for this `DURATION` (default: until they are purged)").Sets("dead_retention"),
 	flags.String("shed-after", "Load shedding: reject new work once a ready execution has waited for this `DURATION`"),
 	flags.String("attempt-timeout", "End an attempt after this `DURATION`, unless its job has an attempt timeout of its own").
 		Sets("attempt_timeout"),

@@ -38,7 +38,7 @@ func Command() *cmd.Command {
 				Examples: `# Allow 20 executions at once and 100 starts per second.
 					carillon queues create mail --concurrency 20 --rate 100/s
 					# Keep retrying failed jobs for over an hour.
-					carillon queues create billing --max-attempts 25 --retry-max-delay 5m`,
+					carillon queues create billing --max-attempts 150`,
 				Sections: []cmd.Section{
 					{Heading: cmd.Common, Names: "rate concurrency attempt-timeout max-attempts"},
 					{Heading: "limits per key:", Names: "key-rate key-concurrency exact-key-limits"},

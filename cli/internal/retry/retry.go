@@ -17,16 +17,16 @@ import (
 // Flags returns the flags for a message's field "retry", under a heading of the help.
 func Flags(category string) []flags.Flag {
 	return []flags.Flag{
-		flags.String("retry-max-elapsed", "Schedule no retry later than this `DURATION` after the first attempt began (default: no limit)").
+		flags.String("retry-max-elapsed", "Start no retry later than this `DURATION` after the first attempt began (default: no limit)").
 			In(category).Sets("retry.max_elapsed"),
-		flags.Bool("strict-max-elapsed", "Start no attempt after --retry-max-elapsed, even if it was due in time and had to wait for a worker").
-			In(category).Sets("retry.strict_max_elapsed"),
+		flags.Bool("strict-max-elapsed", "If false, a retry that was due within --retry-max-elapsed may start later").
+			DefaultText("true").In(category).Sets("retry.strict_max_elapsed"),
 		flags.Int64("max-attempts", "Make at most `N` attempts, including the first").
-			DefaultText("5").In(category).Sets("retry.max_attempts").ReadWith(flags.ReadPositive),
+			DefaultText("20").In(category).Sets("retry.max_attempts").ReadWith(flags.ReadPositive),
 		flags.String("retry-delay", "Backoff `DURATION` before the first retry (default: 1s)").In(category).Sets("retry.first_delay"),
 		flags.Float("retry-factor", "`FACTOR` by which the backoff grows after each attempt").
 			DefaultText("2").In(category).Sets("retry.factor_thousandths").ReadWith(readThousandths),
-		flags.String("retry-max-delay", "Maximum backoff `DURATION` between attempts (default: 1h, or --retry-delay if that is longer)").
+		flags.String("retry-max-delay", "Maximum backoff `DURATION` between attempts (default: 10m, or --retry-delay if that is longer)").
 			In(category).Sets("retry.max_delay"),
 		flags.Float("retry-jitter", "`FRACTION` of the backoff that is randomized").
 			DefaultText("0.1").In(category).Sets("retry.jitter_thousandths").ReadWith(readThousandths),
@@ -63,8 +63,8 @@ func Text(r *carillonv1.RetryPolicy) string {
 	}
 	if r.GetMaxElapsed() != nil {
 		text += ", all within " + cell.Duration(r.GetMaxElapsed())
-		if r.GetStrictMaxElapsed() {
-			text += " (strict)"
+		if r.StrictMaxElapsed != nil && !*r.StrictMaxElapsed {
+			text += " (not strict)"
 		}
 	}
 	return strings.TrimPrefix(text, ", ")

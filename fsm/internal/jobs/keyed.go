@@ -112,7 +112,8 @@ func keyRefusal(j *storagev1.Job, t *storagev1.Template, field, change string) *
 	}
 	return &result.Refusal{
 		Code: result.FailedPrecondition, Field: field,
-		Message: "a job with a unique or debounce key cannot be " + change + ", because its key would not apply; create a new job with the key instead",
+		Message: "a job with a unique or debounce key cannot be " + change + ", because its key would not apply; " +
+			"create a new job with the key instead",
 	}
 }
 

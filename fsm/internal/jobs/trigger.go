@@ -111,5 +111,6 @@ func strictTriggerRefusal(j *storagev1.Job) *result.Refusal {
 		return nil
 	}
 	return result.Refuse(result.FailedPrecondition,
-		"the job has an unfinished execution and its overlap policy allows only one; trigger it when that has ended, or cancel that execution")
+		"the job has an unfinished execution and its overlap policy allows only one; "+
+			"trigger it when that has ended, or cancel that execution")
 }

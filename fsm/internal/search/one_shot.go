@@ -117,7 +117,8 @@ func AwaitedPredecessor(r rows.Reader, tenant, jobID string, j *storagev1.Job) s
 		return ""
 	}
 	old := rows.ReadJob(r, tenant, j.Predecessor)
-	if old.GetSuccessor() != jobID || old.State == storagev1.JobState_JOB_STATE_DELETED || LocateOneShot(r, tenant, j.Predecessor, old).Finished {
+	if old.GetSuccessor() != jobID || old.State == storagev1.JobState_JOB_STATE_DELETED ||
+		LocateOneShot(r, tenant, j.Predecessor, old).Finished {
 		return ""
 	}
 	return j.Predecessor

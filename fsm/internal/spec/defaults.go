@@ -96,8 +96,8 @@ func KeepDefaults(want *storagev1.CreateJob, j *storagev1.Job, t *storagev1.Temp
 	return kept
 }
 
-// retryOver returns the retry policy that a request stores in the template t, which may be nil. If the request has safe defaults and the job
-// does not, a time limit stays strict although the request omits that, and a new limit becomes strict.
+// retryOver returns the retry policy that a request stores in the template t, which may be nil. If the request has safe defaults and the
+// job does not, a time limit stays strict although the request omits that, and a new limit becomes strict.
 func retryOver(request, t *storagev1.Template) *storagev1.RetryPolicy {
 	p, stored := request.GetRetry(), t.GetRetry()
 	if p == nil || stored == nil || t.SafeDefaults || !request.SafeDefaults || OwnRetryFields(p)&retryStrictMaxElapsed != 0 {
@@ -108,7 +108,8 @@ func retryOver(request, t *storagev1.Template) *storagev1.RetryPolicy {
 	return p
 }
 
-// IsStrictByDefault reports whether a request with the template t, which may be nil, applies an overlap policy to triggers without saying so.
+// IsStrictByDefault reports whether a request with the template t, which may be nil, applies an overlap policy to triggers without
+// saying so.
 func IsStrictByDefault(policy storagev1.Overlap, t *storagev1.Template) bool {
 	return policy > storagev1.Overlap_OVERLAP_ALLOW && t.GetSafeDefaults()
 }

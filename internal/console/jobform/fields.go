@@ -199,7 +199,7 @@ var fields = []Field{
 		Hint: "Any attempt that does not succeed becomes a dead letter, even if its worker only shut down. This overrides the retry settings.",
 	},
 	{
-		Name: "max_attempts", path: "retry.max_attempts", section: Retries, Label: "Maximum attempts", Control: Line, Placeholder: "5",
+		Name: "max_attempts", path: "retry.max_attempts", section: Retries, Label: "Maximum attempts", Control: Line, Placeholder: "20",
 		Hint: "Including the first.",
 	},
 	{Name: "first_delay", path: "retry.first_delay", section: Retries, Label: "First retry delay", Control: Line, Placeholder: "1s"},
@@ -207,7 +207,7 @@ var fields = []Field{
 		Name: "factor", path: "retry.factor_thousandths", section: Retries, Label: "Backoff factor", Control: Line, Placeholder: "2",
 		Hint: "From 1 to 10.",
 	},
-	{Name: "max_delay", path: "retry.max_delay", section: Retries, Label: "Longest retry delay", Control: Line, Placeholder: "1h"},
+	{Name: "max_delay", path: "retry.max_delay", section: Retries, Label: "Longest retry delay", Control: Line, Placeholder: "10m"},
 	{
 		Name: "jitter", path: "retry.jitter_thousandths", section: Retries, Label: "Retry jitter", Control: Line, Placeholder: "0.1",
 		Hint: "A fraction of the delay, from 0 to 1.",
@@ -216,7 +216,6 @@ var fields = []Field{
 		Name: "max_elapsed", path: "retry.max_elapsed", section: Retries, Label: "Time limit for all attempts", Control: Line, Placeholder: "no limit",
 		fact: Fact{"Time limit for all attempts", "None"},
 	},
-	{Name: "strict_max_elapsed", path: "retry.strict_max_elapsed", section: Retries, Label: "Also stop retries that had to wait past it", Control: Checkbox},
 	{
 		Name: "attempt_timeout", path: "attempt_timeout", section: Retries, Label: "Time limit for one attempt", Control: Line, Placeholder: "as the queue",
 		fact: Fact{"Attempt timeout", "The queue's, if it has one"},
@@ -242,7 +241,6 @@ var fields = []Field{
 		{"allow", "Run both"}, {"skip", "Skip the new run"}, {"queue-one", "Queue one run"}, {"queue-all", "Queue every run"},
 		{"cancel-running", "Cancel the previous run"},
 	}},
-	{Name: "strict_overlap", path: "strict_overlap", section: MissedRuns, Kinds: recurring, Label: "Apply this to manual runs too", Control: Checkbox},
 	{
 		Name: "catch_up", path: "catch_up", section: MissedRuns, Label: "If runs were missed", Control: Select, Hint: "During an outage, for example.",
 		Options: []Option{{"", "Run the latest (default)"}, {"latest", "Run the latest"}, {"all", "Run them all"}, {"none", "Skip them all"}},

@@ -19,8 +19,8 @@ const (
 		"contentType": "image/png", "labels": {"team": "a=b", " odd ": "two\nlines", "q": "\"x\""}, "headers": {"a=b": ""}, "priority": 0,
 		"fairnessKey": "k", "lease": "45s", "startDeadline": "0.250s", "retention": "604800s", "attemptTimeout": "60s", "atMostOnce": true,
 		"retry": {"maxAttempts": 7, "firstDelay": "0s", "factorThousandths": 1001, "maxDelay": "7200s", "jitterThousandths": 0, "maxLost": 2,
-		"maxElapsed": "86400s", "strictMaxElapsed": true}`
-	recurringSettings = settings + `, "overlap": "OVERLAP_QUEUE_ONE", "strictOverlap": true, "catchUpPerMinute": 9, "pauseAfterFailures": 4`
+		"maxElapsed": "86400s"}`
+	recurringSettings = settings + `, "overlap": "OVERLAP_QUEUE_ONE", "catchUpPerMinute": 9, "pauseAfterFailures": 4`
 	// The end is in the hour that Berlin repeats.
 	cronJob = `{` + recurringSettings + `, "schedule": {"spread": "300s", "maxFiresPerDay": 9, "cron": {"lines": ["30 2 * * *", "0 9 * * MON"],
 		"zone": "Europe/Berlin", "gap": "GAP_SKIP", "repeat": "REPEAT_BOTH", "start": "2030-01-01T00:00:00Z", "end": "2030-10-27T00:30:00Z",
@@ -70,7 +70,7 @@ func TestEverySettingSurvivesTheForm(t *testing.T) {
 func TestEveryFieldOfAJobIsInTheForm(t *testing.T) {
 	covered := []string{ // left out on purpose
 		"tenant", "payload_text", "payload_json", "unique_key", "debounce_key", "debounce_max_wait", "supersede_retries", "tag_id",
-		"start_paused",
+		"strict_overlap", "start_paused",
 	}
 	for _, f := range fields {
 		name, _, _ := strings.Cut(f.path, ".")
@@ -91,7 +91,7 @@ func TestAnUpdateNamesOnlyWhatChanged(t *testing.T) {
 		want  string
 	}{
 		{cronJob, []string{"priority", "8"}, "priority"},
-		{cronJob, []string{"max_attempts", "", "strict_overlap", ""}, "retry.max_attempts strict_overlap"},
+		{cronJob, []string{"max_attempts", ""}, "retry.max_attempts"},
 		{cronJob, []string{"at_most_once", ""}, "at_most_once"},
 		{cronJob, []string{"gap", "shift"}, "schedule.cron.gap"},
 		{cronJob, []string{"dialect", "quartz"}, "schedule.cron.lines schedule.cron.dialect"},
@@ -108,13 +108,6 @@ func TestAnUpdateNamesOnlyWhatChanged(t *testing.T) {
 		if _, mask, ok := form.Update(); !ok || strings.Join(mask, " ") != test.want {
 			t.Errorf("editing %q changes %q with the errors %v, want %q", test.edits, mask, form.errors, test.want)
 		}
-	}
-}
-
-func TestUncheckingStrictOverridesTheQueuesPolicy(t *testing.T) {
-	patch, _, _ := submit(Open(decode(t, &carillonv1.Job{}, cronJob), "UTC"), "strict_max_elapsed", "").Update()
-	if r := patch.GetRetry(); r == nil || r.StrictMaxElapsed == nil || *r.StrictMaxElapsed {
-		t.Errorf("the patch has the policy %v, want an explicit false", r)
 	}
 }
 

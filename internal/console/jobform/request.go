@@ -52,10 +52,6 @@ func (f *Form) Update() (patch *carillonv1.JobPatch, mask []string, ok bool) {
 	if slices.ContainsFunc(mask, func(path string) bool { return strings.HasPrefix(path, "schedule") }) {
 		patch.Schedule = f.schedule()
 	}
-	if f.changed("strict_max_elapsed") && f.values["strict_max_elapsed"] == "" {
-		patch.Retry = cmp.Or(patch.Retry, &carillonv1.RetryPolicy{})
-		patch.Retry.StrictMaxElapsed = new(false) // left unset, it would follow the queue's policy
-	}
 	if patch.Queue == nil && slices.Contains(mask, "queue") {
 		queue := "default"
 		patch.Queue = &queue

@@ -21,7 +21,7 @@ class Retry:
     """
 
     max_attempts: int | None = None
-    """The number of attempts, including the first."""
+    """The number of attempts, including the first. Default: 20."""
     first_delay: Duration | None = None
     factor: float | None = None
     """By how much each delay exceeds the previous one, from 1 to 10."""
@@ -33,7 +33,7 @@ class Retry:
     max_lost: int | None = None
     """After how many consecutive lost leases, as from crashed workers, the job becomes a dead letter."""
     strict_max_elapsed: bool | None = None
-    """Start no attempt after max_elapsed, even one that was snoozed or had to wait for a worker."""
+    """If false, an attempt that was snoozed or had to wait for a worker may start after max_elapsed. Default: true."""
 
 
 class Options(TypedDict, total=False):
@@ -95,8 +95,6 @@ class Recurrence(TypedDict, total=False):
     spread: Duration
     """Jitter: the longest time by which runs are delayed."""
     overlap: Literal["allow", "skip", "queue_one", "queue_all", "cancel_running"]
-    strict_overlap: bool
-    """Whether overlap also covers triggered runs, and those of a deleted job with the same id."""
     catch_up: CatchUp
     catch_up_window: Duration
     catch_up_per_minute: int

@@ -64,7 +64,8 @@ func (v *Violations) Retry(field string, r *carillonv1.RetryPolicy) *storagev1.R
 // CompleteRetry turns the result of Retry into the stored form of a job's policy. It raises an omitted maximum delay to the first delay,
 // and pins the settings that were given but would count as omitted.
 //
-// It must run after the request has been hashed, because version 0.1.0 did neither, and a retry must produce the same hash on every version.
+// It must run after the request has been hashed, because version 0.1.0 did neither, and a retry must produce the same hash on every
+// version.
 func CompleteRetry(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPolicy) {
 	if requested.GetMaxDelay() == nil {
 		policy.MaxDelayMs = max(policy.MaxDelayMs, policy.FirstDelayMs)

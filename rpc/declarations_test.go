@@ -65,7 +65,7 @@ func methodOf(req proto.Message) protoreflect.MethodDescriptor {
 
 func TestEveryCallDeclaresItsAccessRuleQuotaAndBounds(t *testing.T) {
 	// The server stores these without decoding them.
-	opaque := []protoreflect.Name{"payload", "result", "progress"}
+	opaque := []protoreflect.Name{"payload", "result", "progress", "details"}
 	// These lists have no pages, because a limit of the manual bounds their length.
 	unpaged := []protoreflect.Name{"ListEventConsumers", "ListTaskFigures", "ListWorkers"}
 	for _, method := range callspec.Methods() {

@@ -19,7 +19,8 @@ import (
 func waitCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "wait", Usage: "Wait for a one-shot job to finish and show its result", ArgsUsage: "ID",
-		Description: executions.WaitDescription + "\n\nIf a newer job with the same debounce key replaces the job, the command waits for that one.",
+		Description: executions.WaitDescription +
+			"\n\nIf a newer job with the same debounce key replaces the job, the command waits for that one.",
 		Examples: `# Wait for up to five minutes.
 			carillon jobs wait resize-42 --wait-timeout 5m
 			# Save the result in a file.

@@ -232,7 +232,8 @@ func TestAnInterruptedBackupIsNotTakenForAWholeOne(t *testing.T) {
 	s := startForBackup(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	s.createHooked(ctx, "--to b", func(call string) *http.Response {
+	// Without this flag, the check for encryption would make the same call before the backup begins.
+	s.createHooked(ctx, "--to b --allow-unencrypted", func(call string) *http.Response {
 		if call == "ExportControlRecords" {
 			backupMust(t, os.CopyFS("killed", os.DirFS("b"))) // what a process that is killed now leaves behind
 			cancel()

@@ -96,7 +96,7 @@ func TestMaxDelayBelowTheFirstDelayGetsAWarningAndCanBeRemoved(t *testing.T) {
 		{"put j --every 1h --retry-delay 6h --retry-max-delay 1h", "at most 1h", true},
 		{"put j --every 1h --retry-delay 6h", "at most 6h", false},
 		{"put j --every 1h --retry-delay 6h --retry-max-delay 6h", "at most 6h", false},
-		{"put j --every 1h", "at most 1h", false},
+		{"put j --every 1h", "at most 10m", false},
 		{"update j --retry-delay 7h", "at most 7h", false},
 		{"update j --retry-max-delay 2h", "at most 2h", true},
 	} {

@@ -111,10 +111,32 @@ func TestADebouncedJobWaitsForItsRunningPredecessor(t *testing.T) {
 				t.Errorf("the successor is %v, want it blocked by %s", e, old.JobId)
 			}
 			shows(t, s.explain(id).String(), "the previous job of its debounce key, which is running")
+			fsm.Check(s.b.shard(1).state, func(v fsm.Violation) { t.Error(v) })
 			end(s, old)
 			must(s.finish(s.wantPayloads("newest")[0], &carillonv1.Succeeded{}))
 			s.b.pass(time.Hour.Milliseconds())
 			s.wantPayloads()
+		})
+	}
+}
+
+func TestASuccessorThatWillNeverRunSupersedesNothing(t *testing.T) {
+	for name, end := range map[string]func(*scene, string){
+		"deleted": func(s *scene, id string) { must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: id})) },
+		"cancelled": func(s *scene, id string) {
+			must(s.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: s.newest(id).Id}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newKeyScene(t, 1)
+			s.create(debouncedNow("old"))
+			old := s.wantPayloads("old")[0]
+			successor := s.create(debouncedNow("new")).Id
+			s.wantPayloads()
+			end(s, successor)
+			must(s.finish(old, &carillonv1.Failed{}))
+			s.b.pass(time.Minute.Milliseconds())
+			s.wantPayloads("old")
 		})
 	}
 }

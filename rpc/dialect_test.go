@@ -51,6 +51,10 @@ func TestAnAmbiguousExpressionStillRepeatsTheRequestThatStoredIt(t *testing.T) {
 	if res := must(s.PutJob(t.Context(), &carillonv1.PutJobRequest{Id: "j", Job: job})); res.Outcome != unchanged {
 		t.Errorf("the put is %v", res.Outcome)
 	}
+	must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "j"}))
+	if _, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job}); err == nil || !strings.Contains(err.Error(), "dialect") {
+		t.Errorf("a new job with the id of the deleted one got %v", err)
+	}
 }
 
 func TestACreateInAnotherSpellingIsARetry(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/convert"
 	"github.com/carillon-scheduler/carillon/cli/manifest"
+	"github.com/carillon-scheduler/carillon/internal/api/enddate"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -72,7 +73,7 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 		if err := im.checkTenant(job.Spec); err != nil {
 			return im.reject(job.Line, err)
 		}
-		definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(job.Spec)
+		definition, err := proto.MarshalOptions{Deterministic: true}.Marshal(identityOf(job.Spec))
 		if err != nil {
 			return im.rejectJob(position{job.Line, ordinal}, job.Spec, err)
 		}
@@ -83,6 +84,15 @@ func (im *importer) readJobFile(ctx context.Context, in io.Reader, add func(impo
 		return nil // the caller knows why
 	}
 	return err
+}
+
+// identityOf returns the form of a job from which its idempotency key is derived. An end date is the start of its day there.
+func identityOf(job *carillonv1.JobSpec) *carillonv1.JobSpec {
+	if schedule := enddate.Former(job.Schedule); schedule != nil {
+		job = proto.CloneOf(job)
+		job.Schedule = schedule
+	}
+	return job
 }
 
 // checkTenant refuses a job that names a tenant other than the one that the user has asked for.

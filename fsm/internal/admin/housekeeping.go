@@ -161,6 +161,9 @@ func (sw *Sweeper) sweepTombstone(atMS int64, tenant, jobID string) {
 
 // sweepJob removes a job's row and, if payloads is true, its blob rows.
 func (sw *Sweeper) sweepJob(tenant, jobID string, j *storagev1.Job, payloads bool) {
+	if j.Successor != "" { // The end of an execution that outlives the row could not wake it.
+		sw.Executions.SetSuccessor(tenant, jobID, j, "")
+	}
 	sw.Tx.Delete(keys.Job(tenant, jobID))
 	sw.Status.DropPause(tenant, jobID, j)
 	if j.State != storagev1.JobState_JOB_STATE_DELETED {

@@ -64,9 +64,10 @@ func (s *Starter) RejoinParent(e *storagev1.Execution) {
 	}
 }
 
-// rejoinAfterAttempt is RejoinChildren for a parent whose worker has suspended or released it.
+// rejoinAfterAttempt is RejoinChildren for a parent whose worker has suspended or released it. If the entry has no budget left, the
+// parent's next worker is asked to suspend it again.
 func (s *Store) rejoinAfterAttempt(e *storagev1.Execution) {
-	if j := s.Journals.Of(e); j != nil && len(j.Rejoining) > 0 {
+	if j := s.Journals.Of(e); j != nil && len(j.Rejoining) > 0 && s.Tx.Work < bound.MaxBatch {
 		s.Tx.Work += s.RejoinChildren(e)
 	}
 }
@@ -90,6 +91,10 @@ func (s *Store) RejoinChildren(e *storagev1.Execution) int {
 		}
 		child := search.LocateOneShot(s.Tx, e.Tenant, entry.ChildJobId, job)
 		if child.Execution == nil && !child.Finished && s.Tx.Meta.Level >= bound.SafeDefaultsLevel {
+			if s.Tx.Searched >= bound.MaxFindRows {
+				j.NoteRejoining(name)
+				continue
+			}
 			child.Execution, child.Key = leases.OneShot(e.Tenant, entry.ChildJobId, job)
 		}
 		switch {

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
+	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -180,10 +181,16 @@ func (st *Status) Successor(e *storagev1.Execution) string {
 		return ""
 	}
 	j := st.JobOf(e)
-	if j.GetSuccessor() != "" && rows.IsSupersedable(e) {
+	if j.GetSuccessor() != "" && rows.IsSupersedable(e) && st.mayRun(e.Tenant, j.Successor) {
 		return j.Successor
 	}
 	return j.GetSupersededBy()
+}
+
+// mayRun reports whether a one-shot job exists and has not ended. A successor can be cancelled or expire while it is blocked.
+func (st *Status) mayRun(tenant, jobID string) bool {
+	j := rows.ReadJob(st.Tx, tenant, jobID)
+	return j != nil && j.State != storagev1.JobState_JOB_STATE_DELETED && !search.LocateOneShot(st.Tx, tenant, jobID, j).Finished
 }
 
 // MustEnd reports whether e must end instead of being retried, because its job was

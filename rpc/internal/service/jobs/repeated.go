@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/enddate"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -18,9 +19,13 @@ import (
 // This file recognizes a request that was accepted under other limits, or by a release that read it differently, so that its retry gets
 // the original result.
 
-// wasAccepted reports whether the job was created or last put by a request with the hash of c.
+// wasAccepted reports whether the job was created or last put by a request with the hash of c. A deleted job counts only for the
+// same idempotency key, because any other request creates a new job.
 func (s *Service) wasAccepted(ctx context.Context, c *storagev1.CreateJob) (bool, error) {
 	view, err := query.FindJob(ctx, s.Shards, fsm.JobRef{Tenant: c.Tenant, JobID: c.JobId}, false)
+	if view.Job.GetState() == storagev1.JobState_JOB_STATE_DELETED && (c.KeyHash == 0 || c.KeyHash != view.Job.CreateKey) {
+		return false, err
+	}
 	return view.Job != nil && (fsm.IsHashOf(view.Job.CreateHash, c) || fsm.IsHashOf(view.Job.PutHash, c)), err
 }
 
@@ -47,7 +52,7 @@ func withFormerEnd[R interface {
 	proto.Message
 	GetJob() *carillonv1.JobSpec
 }](req R) (former R, ok bool) {
-	schedule := timetable.WithFormerEnd(req.GetJob().GetSchedule())
+	schedule := enddate.Former(req.GetJob().GetSchedule())
 	if schedule == nil {
 		return former, false
 	}
@@ -60,7 +65,7 @@ func withFormerEnd[R interface {
 // versions replaced whole fields unless a mask named their parts, so they computed another hash.
 func (s *Service) formerResult(ctx context.Context, u jobUpdate) *carillonv1.Job {
 	hashes := s.formerHashes(ctx, u)
-	if schedule := timetable.WithFormerEnd(u.patch.Schedule); schedule != nil {
+	if schedule := enddate.Former(u.patch.Schedule); schedule != nil {
 		u.patch = proto.CloneOf(u.patch)
 		u.patch.Schedule = schedule
 		hashes = append(hashes, s.formerHashes(ctx, u)...)

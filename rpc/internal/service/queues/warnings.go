@@ -44,7 +44,7 @@ func (s *Service) warnIfUnused(ctx context.Context, name string) {
 		found = "a partial search found no jobs or executions in it"
 	}
 	call.WarnOfState(ctx, "queue_unused", "queue %q had no settings and %s, so its name may be mistyped; "+
-		"if it is, undo this call and delete the queue's settings (carillon queues delete)", name, found)
+		"if it is, undo this call, as with 'carillon queues resume', and then run 'carillon queues delete'", name, found)
 }
 
 // warnOfEarlierJobs warns that exact_key_limits does not move existing jobs, unless the queue is found to have no work.

@@ -158,10 +158,10 @@ func (s *Service) waited(c *claim) *durationpb.Duration {
 	return convert.OptionalDuration(waited - waited%waitedGrain.Milliseconds())
 }
 
-// repeatable omits the at-most-once leases. A response that seems undelivered may still reach a worker that has closed only its side of
-// the connection, so those are left to a retry of the claim.
+// repeatable omits the leases that may start only once. A response that seems undelivered may still reach a worker that has closed only
+// its side of the connection, so those are left to a retry of the claim.
 func repeatable(leases []*storagev1.Execution) []*storagev1.Execution {
-	return slices.DeleteFunc(slices.Clone(leases), func(e *storagev1.Execution) bool { return e.Template.GetAtMostOnce() })
+	return slices.DeleteFunc(slices.Clone(leases), fsm.StartsOnce)
 }
 
 // dropWithoutPayload disposes of a lease whose payload is gone. If its job has just been deleted, releasing it cancels it. Any

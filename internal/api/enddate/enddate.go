@@ -1,4 +1,6 @@
-package timetable
+// Package enddate reads a schedule's end date as versions up to 0.5.0 did, so that the server and the command line can recognize a
+// request that such a version has accepted. Its function is safe for concurrent use.
+package enddate
 
 import (
 	"cmp"
@@ -11,9 +13,9 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// WithFormerEnd returns a copy of a schedule that ends with a day's last millisecond, in which it ends with that day's first. It
+// Former returns a copy of a schedule that ends with a day's last millisecond, in which it ends with that day's first. It
 // returns nil for a schedule that cannot have come from an end date.
-func WithFormerEnd(s *carillonv1.Schedule) *carillonv1.Schedule {
+func Former(s *carillonv1.Schedule) *carillonv1.Schedule {
 	end := cmp.Or(s.GetCron().GetEnd(), s.GetEvery().GetEnd())
 	if end == nil {
 		return nil

@@ -58,12 +58,12 @@ func (s *server) shell(t *testing.T, dir, bin string, d *datadriven.TestData) st
 	return text
 }
 
-// This needs the real clock, on which such a job is already due when apply checks it.
-func TestApplyCreatesAJobWithoutAScheduleButSkipsAPastOne(t *testing.T) {
+func TestApplyCreatesAFutureJobButSkipsAPastOne(t *testing.T) {
 	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	file := filepath.Join(t.TempDir(), "jobs.yaml")
-	requireOK(t, os.WriteFile(file, []byte("id: now\n---\nid: old\nschedule: {at: 2020-01-01T00:00:00Z}\n"), 0o600))
+	const jobs = "id: later\nschedule: {at: 2099-01-01T00:00:00Z}\n---\nid: old\nschedule: {at: 2020-01-01T00:00:00Z}\n"
+	requireOK(t, os.WriteFile(file, []byte(jobs), 0o600))
 	for _, want := range []string{"1 created", "1 unchanged"} {
 		if out := s.cli("apply", "-f", file); !strings.Contains(out, want) || !strings.Contains(out, "1 past") {
 			t.Fatalf("want %s and 1 past:\n%s", want, out)

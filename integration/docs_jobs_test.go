@@ -36,7 +36,7 @@ func TestEverydayJobsGuideExamples(t *testing.T) {
 	}
 
 	r.outputs(fences(t, page, "Retention", 1)[0].text, "receipts", "ping")
-	r.types("carillon queues delete billing") // an earlier example paused it
+	r.types("carillon queues resume billing && carillon queues delete billing") // an earlier example paused it
 	r.outputs(fences(t, "../docs/guides/workers.md", "Retries", 1)[0].text, "charge-7")
 	r.outputs("carillon jobs get charge-8", "150 attempts, first after 30s")
 	for _, block := range fences(t, "../docs/guides/workers.md", "Attempt timeout", 2) {

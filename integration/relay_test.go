@@ -225,8 +225,9 @@ func TestRelayRefusesPrivateAddresses(t *testing.T) {
 	s.create(&carillonv1.JobSpec{Id: "inside", Queue: "inside", Schedule: in(0), Retry: &carillonv1.RetryPolicy{MaxAttempts: 1}})
 	w := s.relay("inside", strings.Replace(receiver.URL, "127.0.0.1", "localhost", 1))
 	await(t, "it is refused", func() bool { return strings.Contains(w.log.String(), "is not public") })
+	await(t, "the circuit breaker opens", func() bool { return strings.Contains(w.log.String(), "to=open") })
 	await(t, "it waits", func() bool {
-		return s.onlyExecution("inside").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_RETRYING
+		return s.onlyExecution("inside").GetState() == carillonv1.ExecutionState_EXECUTION_STATE_READY
 	})
 	if asked.Load() {
 		t.Error("the receiver was asked")

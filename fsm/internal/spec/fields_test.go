@@ -16,6 +16,9 @@ func TestEveryTemplateFieldIsComparedAndUpdated(t *testing.T) {
 		if f.Name() == "payload" || strings.HasPrefix(string(f.Name()), "blob_") {
 			continue // jobstore.Payloads sets these
 		}
+		if f.Name() == "safe_defaults" || f.Name() == "debounced" {
+			continue // a job keeps these from its creation
+		}
 		want, have := &storagev1.Template{}, &storagev1.Template{}
 		setNonzero(want.ProtoReflect(), f)
 		differing := TemplateDifference(want, have, nil)

@@ -37,12 +37,37 @@ func (s *Service) updateNested(ctx context.Context, u jobUpdate) (job *carillonv
 	if u.hash, err = u.hashOfRequest(); err != nil {
 		return nil, err
 	}
+	unlock, err := s.lockForMerge(ctx, u.ref)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
 	for range propose.MaxTries {
 		if job, err = s.tryNested(ctx, u); u.expectedVersion != 0 || !propose.RefusedWith(err, fsm.Aborted) {
 			return job, err
 		}
 	}
 	return nil, propose.KeepsChanging(err)
+}
+
+// lockForMerge waits until no other nested update of the job is in progress on this node. Otherwise all but one of many concurrent
+// updates would lose each round.
+func (s *Service) lockForMerge(ctx context.Context, ref validate.JobRef) (unlock func(), err error) {
+	done := make(chan struct{})
+	for {
+		other, isLocked := s.merging.LoadOrStore(ref, done)
+		if !isLocked {
+			return func() {
+				s.merging.Delete(ref)
+				close(done)
+			}, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 }
 
 func (s *Service) tryNested(ctx context.Context, u jobUpdate) (*carillonv1.Job, error) {

@@ -2,6 +2,8 @@
 package jobs
 
 import (
+	"sync"
+
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 	"github.com/carillon-scheduler/carillon/rpc/internal/timetable"
@@ -21,4 +23,7 @@ type Service struct {
 	AcceptsOrderedKeys func() bool
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
 	HasKeyLimits func(queue string) bool
+
+	// merging has a channel for each job whose nested update is in progress, which is closed when that ends.
+	merging sync.Map
 }

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import errno
 import json
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +16,7 @@ from test_durable import DAY, states_of, task_group
 
 import carillon
 from carillon import current
-from carillon._durable import copies
+from carillon._durable import copies, scheduler
 from carillon._durable.store import ServerStore
 
 
@@ -97,6 +98,13 @@ def test_a_copy_keeps_what_handlers_test():
         assert group.subgroup(OutOfStock).exceptions[0].sku == "tea"
 
 
+@pytest.mark.parametrize(("unit", "kept"), [("x", 8192), (b"\xff", 8192), ("\U0001f375", 256)])
+def test_a_copy_keeps_bytes_and_the_beginning_of_long_values(unit, kept):
+    error = subprocess.CalledProcessError(3, "ship", output=unit * 9000, stderr=b"no stock\n")
+    copy = copies.build(json.loads(json.dumps(copies.describe(error))))
+    assert (copy.returncode, copy.stderr, copy.stdout) == (3, b"no stock\n", unit * kept)
+
+
 def test_a_retry_loop_repeats_no_try_and_keeps_its_key(app, carillon_server):
     shop, keys, name = Shop(failures=2), set(), "é" * 64
 
@@ -154,6 +162,137 @@ def test_an_uncaught_error_is_retried_although_another_branch_goes_on(app, work,
     work(app)
     order.enqueue().result(HANG)
     assert shop.calls == ["ship", "ship"]
+
+
+def test_an_uncaught_error_is_retried_although_a_sibling_calls_during_a_slow_finally(app, work):
+    shop = Shop()
+
+    @app.task(retry=carillon.Retry(max_attempts=2, first_delay=0.01))
+    async def order():
+        job, has_failed, is_mailing = current(), asyncio.Event(), asyncio.Event()
+
+        async def bill():
+            await job.run_async("bill", has_failed.wait)
+            is_mailing.set()
+            await job.run_async("mail", int)
+
+        try:
+            await asyncio.gather(job.run_async("ship", shop.ship), bill())
+        finally:
+            has_failed.set()
+            await is_mailing.wait()
+            await ordinary_work(app)
+
+    work(app)
+    order.enqueue().result(HANG)
+    assert shop.calls == ["ship", "ship"]
+
+
+async def ordinary_work(app):
+    """Takes longer than a step would need to begin."""
+    for _ in range(10):
+        await app.client.handle(current().job_id).state_async()
+
+
+@pytest.mark.parametrize("is_caught", [False, True])
+def test_an_error_is_recorded_only_after_it_has_been_read(app, work, is_caught):
+    shop = Shop()
+
+    @app.task(retry=carillon.Retry(max_attempts=2, first_delay=0.01))
+    async def order():
+        job = current()
+        shipment = asyncio.create_task(job.run_async("ship", shop.ship))
+        await asyncio.wait([shipment])
+        await job.run_async("mail", int)
+        if is_caught and shipment.exception():
+            await job.run_async("refund", shop.refund)
+        await shipment
+
+    work(app)
+    job = order.enqueue()
+    with pytest.raises(carillon.JobFailed) if is_caught else contextlib.nullcontext():
+        job.result(HANG)
+    assert shop.calls == ["ship", "refund" if is_caught else "ship"]
+
+
+@pytest.mark.parametrize("is_caught", [False, True])
+def test_a_pool_records_an_error_only_for_work_that_was_submitted_after_it(app, work, is_caught):
+    shop, is_submitted = Shop(), threading.Event()
+
+    @app.task(retry=carillon.Retry(max_attempts=2, first_delay=0.01))
+    def order():
+        job = current()
+        with ThreadPoolExecutor(2) as pool:
+            shipment = pool.submit(job.run, "ship", lambda: is_submitted.wait(HANG) and shop.ship())
+            pool.submit(job.run, "bill", lambda: shipment.exception(HANG) is None)
+            for name in ("mail", "archive"):
+                pool.submit(job.run, name, int)
+            is_submitted.set()
+            if is_caught and shipment.exception():
+                pool.submit(job.run, "refund", shop.refund)
+            shipment.result()
+
+    work(app)
+    job = order.enqueue()
+    with pytest.raises(carillon.JobFailed) if is_caught else contextlib.nullcontext():
+        job.result(HANG)
+    assert shop.calls == ["ship", "refund" if is_caught else "ship"]
+
+
+@pytest.mark.parametrize("fails_during", ["step", "ordinary work"])
+def test_a_refund_waits_for_a_charge_that_follows_ordinary_work(app, work, fails_during):
+    effects = []
+
+    @app.task
+    async def order():
+        job, may_fail, is_refunding = current(), asyncio.Event(), threading.Event()
+
+        async def until_refund():
+            may_fail.set()
+            await asyncio.to_thread(is_refunding.wait, HANG)
+
+        async def pay():
+            await job.run_async("authorize", until_refund if fails_during == "step" else int)
+            await until_refund()
+            await ordinary_work(app)
+            await job.run_async("charge", effects.append, "charge")
+
+        async def reserve():
+            await may_fail.wait()
+            Shop().ship()
+
+        try:
+            await asyncio.gather(pay(), job.run_async("reserve", reserve))
+        except OutOfStock:
+            is_refunding.set()
+            await job.run_async("refund", effects.append, "refund")
+
+    work(app)
+    order.enqueue().result(HANG)
+    assert effects == ["charge", "refund"]
+
+
+def test_a_refund_does_not_wait_for_ever_for_ordinary_work(app, work, monkeypatch):
+    monkeypatch.setattr(scheduler, "ORDINARY_WORK_LIMIT", 0.05)
+    shop = Shop()
+
+    @app.task
+    async def order():
+        job, is_refunding, refunded = current(), asyncio.Event(), asyncio.get_running_loop().create_future()
+
+        async def watch():
+            await job.run_async("subscribe", is_refunding.wait)
+            await refunded
+
+        try:
+            await asyncio.gather(watch(), job.run_async("ship", shop.ship))
+        except OutOfStock:
+            is_refunding.set()
+            refunded.set_result(await job.run_async("refund", shop.refund))
+
+    work(app)
+    order.enqueue().result(HANG)
+    assert shop.calls == ["ship", "refund"]
 
 
 def test_an_error_that_wins_a_race_wins_the_replay_although_it_is_recorded_later(app, carillon_server):

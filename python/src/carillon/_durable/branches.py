@@ -140,6 +140,7 @@ class Branches:
             activity.work += seen.result().work
             activity.background += seen.result().background
             activity.timed += seen.result().timed
+            activity.busy |= seen.result().busy
             activity.joined |= seen.result().joined
 
     def _settle(self, report: Callable[[Activity], object], quiet: int = 0, iterations: int = 0) -> None:
@@ -158,6 +159,7 @@ class Branches:
         activity = Activity(timed=[self._calls[task] for task in self._timed_calls])
         activity.joined = {member for task in self._free for member in self._wait(task).members or ()}
         working = self._working()
+        activity.busy = {task for task in working & self._receivers if task is not self._root}
         races = [task for task in self._free if self._wait(task).is_race]
         for task in self._free:
             if self._wait(task).has_timeout or (task in races and self._has_timer(task)):

@@ -10,6 +10,7 @@ import hashlib
 import inspect
 import logging
 import re
+import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
@@ -200,6 +201,7 @@ class Call:
     @contextlib.contextmanager
     def _in_progress(self, request: Request) -> Iterator[None]:
         self._request = request
+        request.is_handling = sys.exc_info()[1] is not None
         try:
             self._check()
             with self._in_branch():
@@ -238,7 +240,7 @@ class Call:
             journal.fail(Failure.PERMANENT, f"{step} would block the task's other branches; await the call that ends in _async instead")
         request.thread = threading.get_ident()
         if request.thread != journal.threads.root and blocked is None:
-            request.branch = threads.current_branch()
+            request.branch = journal.threads.branches[request.thread] = threads.current_branch()
         journal.threads.in_call.add(request.thread)
         if blocked is not None:
             blocked.is_blocked = True
@@ -300,6 +302,8 @@ class Call:
         description = copies.describe(error)
         failure = _ONE_TRY.failure(attempt, error) | run_time
         self._request.error = StepError(self._request.name, description, copies.build(description, error), failure)
+        if isinstance(self._request.branch, Future):
+            self._request.error.bystanders = threads.pool_siblings()
         return {}
 
     def _guess(self) -> Message:

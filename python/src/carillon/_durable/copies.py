@@ -6,7 +6,9 @@ message, arguments, attributes and causes. Classes are looked up among those tha
 
 from __future__ import annotations
 
+import base64
 import contextlib
+import functools
 import json
 import sys
 import types
@@ -20,6 +22,7 @@ from .policy import text_of
 _MAX_DEPTH = 3
 _MAX_MEMBERS = 10
 _MAX_VALUE_BYTES = 8 << 10
+_SHORT_VALUE_BYTES = 256
 _MAX_BYTES = 64 << 10
 _LINKS = ("__cause__", "__context__")
 
@@ -30,24 +33,25 @@ def name_of(kind: type) -> str:
 
 
 def describe(error: BaseException) -> Message:
-    """If the whole description is too large, it leaves out the causes, and then the values."""
-    for depth in (_MAX_DEPTH, 1, 0):
-        if len(json.dumps(description := _describe(error, depth))) <= _MAX_BYTES:
+    """If the whole description is too large, it leaves out the causes, then shortens the values, and then leaves those out."""
+    for depth, limit in ((_MAX_DEPTH, _MAX_VALUE_BYTES), (1, _MAX_VALUE_BYTES), (0, _MAX_VALUE_BYTES), (0, _SHORT_VALUE_BYTES)):
+        if len(json.dumps(description := _describe(error, depth, limit))) <= _MAX_BYTES:
             return description
     return {"types": description["types"], "message": description["message"]}
 
 
-def _describe(error: BaseException, depth: int) -> Message:
+def _describe(error: BaseException, depth: int, limit: int) -> Message:
     description: Message = {
         "types": [name_of(kind) for kind in type(error).__mro__ if issubclass(kind, Exception)],
         "message": text_of(error)[:4096],
-        "args": [_store(value) or {"value": None} for value in error.args],
-        "attributes": {name: stored for name, value in _attributes(error) if (stored := _store(value))},
+        "args": [_store(value, limit) or {"value": None} for value in error.args],
+        "attributes": {name: stored for name, value in _attributes(error) if (stored := _store(value, limit))},
     }
     if depth > 0:
-        description |= {link: _describe(found, depth - 1) for link in _LINKS if isinstance(found := getattr(error, link), Exception)}
+        describe_inner = functools.partial(_describe, depth=depth - 1, limit=limit)
+        description |= {link: describe_inner(found) for link in _LINKS if isinstance(found := getattr(error, link), Exception)}
         if isinstance(members := getattr(error, "exceptions", None), tuple):  # Python 3.10 has no BaseExceptionGroup.
-            description["members"] = [_describe(member, depth - 1) for member in members[:_MAX_MEMBERS] if isinstance(member, Exception)]
+            description["members"] = [describe_inner(member) for member in members[:_MAX_MEMBERS] if isinstance(member, Exception)]
     return description
 
 
@@ -60,12 +64,16 @@ def _attributes(value: object) -> Iterator[tuple[str, Any]]:
                 yield name, getattr(value, name)
 
 
-def _store(value: object) -> Message | None:
+def _store(value: object, limit: int) -> Message | None:
     """Of an object that JSON does not preserve, such as a response, it keeps only the numbers, because its text may have credentials."""
+    if type(value) is str:
+        return {"value": value[:limit]}
+    if type(value) is bytes:
+        return {"bytes": base64.b64encode(value[:limit]).decode()}
     with contextlib.suppress(Exception):
         data = _values.encode(value, "the value")
         for stored in ({"value": json.loads(data)}, {"value": json.loads(data), "type": name_of(type(value))}):
-            if len(data) <= _MAX_VALUE_BYTES and type(loaded := _load(stored)) is type(value) and loaded == value:
+            if len(data) <= limit and type(loaded := _load(stored)) is type(value) and loaded == value:
                 return stored
     with contextlib.suppress(Exception):
         if numbers := {name: item for name, item in _attributes(value) if type(item) in (int, bool) and not name.startswith("_")}:
@@ -74,6 +82,8 @@ def _store(value: object) -> Message | None:
 
 
 def _load(stored: Message) -> Any:
+    if "bytes" in stored:
+        return base64.b64decode(stored["bytes"])
     if "numbers" in stored:
         return types.SimpleNamespace(**stored["numbers"])
     if "type" not in stored:

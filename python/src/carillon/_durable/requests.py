@@ -50,6 +50,7 @@ class StepError:
     """Its place among the outcomes, which lies between two of the journal's orders."""
     branch: object = None
     bystanders: set[object] = field(default_factory=set)
+    """The branches that were busy with something else when it was raised."""
 
 
 Reply = Permit | list[Message] | BaseException
@@ -69,6 +70,8 @@ class Request:
     """The thread that the call blocks, unless it is async."""
     branch: object = None
     """The asyncio task, the future of a pool or the thread that makes the call, unless the task itself does."""
+    is_handling: bool = False
+    """Whether the call is made while an exception is being handled."""
     has_policy: bool = False
     state: State = State.NEW
     error: StepError | None = None
@@ -105,6 +108,8 @@ class Activity:
     """Where branches that the task awaits are doing ordinary work."""
     background: list[str] = field(default_factory=list)
     """The same for branches that nothing awaits. They may belong to a library, and never end."""
+    busy: set[object] = field(default_factory=set)
+    """The branches that have made a durable call, and are now doing ordinary work."""
     timed: list[Request] = field(default_factory=list)
     """The calls that race an ordinary timer."""
     joined: set[object] = field(default_factory=set)

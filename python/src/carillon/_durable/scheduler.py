@@ -66,7 +66,7 @@ class Scheduler:
         self._unreplayed: list[float] = []  # the orders of earlier attempts' outcomes that are still ahead, the next one last
         self._progress_time = time.monotonic()
         self._cancellation = Cancellation(journal, self._entries)
-        self._failures = Failures()
+        self._failures = Failures(ORDINARY_WORK_LIMIT)
         self._guesses = Guesses(self.names)
         self._awaited_children: set[str] = set()
         self._suspended_threads: set[int | None] = set()
@@ -208,7 +208,7 @@ class Scheduler:
             return self._force_replay(activity)
         if self._may_be_preceded(math.ceil(order)):
             return math.inf
-        self._release(order, request)
+        self._release(order, request, activity)
         return 0
 
     def _must_replay(self, order: float, request: Request | None) -> bool:
@@ -265,7 +265,7 @@ class Scheduler:
             _, missing = self._cancellation.match(self._requests)
             is_behind = is_behind or bool(missing)
         may_ask = is_behind and bool(activity.work or activity.background or activity.may_grow)
-        if time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT:
+        if self._is_recent():
             return may_ask or (activity.is_deciding and order < math.inf)
         if may_ask:
             self._unreplayed.clear()
@@ -289,7 +289,7 @@ class Scheduler:
         waiting = (request for request in requests if request.state is State.RECORDED and request.kind != "child")
         return list({name: None for request in waiting for name in request.names if is_pending(self._entries.by_name[name])})
 
-    def _release(self, order: float, request: Request | None) -> None:
+    def _release(self, order: float, request: Request | None, activity: Activity) -> None:
         while self._unreplayed and self._unreplayed[-1] <= order:
             self._unreplayed.pop()
         self._received_order = max(self._received_order, order)
@@ -302,15 +302,15 @@ class Scheduler:
             self.names.free(request.name)
             self._end(request, self._cancellation.error_for(request))
         else:
-            self._deliver(request)
+            self._deliver(request, activity)
 
-    def _deliver(self, request: Request) -> None:
+    def _deliver(self, request: Request, activity: Activity) -> None:
         error, entries = request.error, [] if request.error else [self._entries.by_name[name] for name in request.names]
         if not self.journal.is_closed:
             self._confirm_guesses([request])
             if error or (request.kind != "child" and any(map(has_failed, entries))):
                 self.journal.has_seen_failure = True
-                self._failures.note_received(request, self._requests)
+                self._failures.note_received(request, self._requests, activity)
             if error:
                 (self._guesses.errors if error.is_guess else self.journal.step_errors).append(error)
         if error or (request.kind == "run" and details_of(entries[0])):
@@ -345,6 +345,8 @@ class Scheduler:
                 return math.inf
             self._refute_guesses(activity)
             return 0
+        if activity.work and self._is_recent() and self._failures.concern_only_siblings(new):
+            return self._recheck_delay()  # The error may be on its way out of the task.
         self._record_errors(self._failures.due(new))
         if self.journal.failure:
             return 0
@@ -367,8 +369,10 @@ class Scheduler:
 
     def _expects_calls(self, activity: Activity) -> bool:
         """Reports whether a branch in ordinary code may still make a call."""
-        is_recent = time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT
-        return is_recent and bool(activity.work or activity.background or activity.may_grow)
+        return self._is_recent() and bool(activity.work or activity.background or activity.may_grow)
+
+    def _is_recent(self) -> bool:
+        return time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT
 
     def _is_held(self, request: Request) -> bool:
         """Reports whether a call that has no outcome waits for the interruption."""
@@ -398,7 +402,9 @@ class Scheduler:
         room -= len(self._failures.unrecorded)
         if not (unheld := [request for request in self._requests if not self._is_held(request)]):
             return self._interrupt(activity)
-        blockers = self._failures.blockers(unheld)
+        blockers = self._failures.blockers(unheld, activity, now)
+        if self._failures.is_pausing:
+            next_retry = now + self._recheck_delay()
         for request in unheld:
             if request.is_deferred:
                 self._check_deferral(request, blockers, activity)
@@ -450,7 +456,7 @@ class Scheduler:
         if timed := self._pending_names(request for request in activity.timed if request in unheld):
             self.journal.note_failure(Failure.PERMANENT, f"the durable step {timed[0]!r} {_TIMER_ADVICE}")
             return 0
-        if delay := self._busy_delay(activity):
+        if delay := self._recheck_delay() if self._failures.is_pausing else self._busy_delay(activity):
             self._linger.reset()
             self._session.poll(pending, _LONG_POLL)
             return delay
@@ -463,8 +469,7 @@ class Scheduler:
 
     def _busy_delay(self, activity: Activity) -> float:
         """Returns 0 if no branch can continue, and otherwise when to check again."""
-        is_recent = time.monotonic() - self._progress_time < ORDINARY_WORK_LIMIT
-        if activity.work or (activity.background and is_recent):
+        if activity.work or (activity.background and self._is_recent()):
             return self._recheck_delay()
         return math.inf if self._session.recording or self._in_state(State.RUNNING) or self._session.is_renewing else 0
 

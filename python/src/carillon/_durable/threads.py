@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 import time
 import traceback
 from collections.abc import Collection
+from concurrent.futures import Future
 from types import FrameType
 
 from .requests import Activity, Request
@@ -27,6 +29,8 @@ class Threads:
         """Is maintained by the threads themselves."""
         self.known: dict[int, float] = {}
         """When each thread was last known to be waiting."""
+        self.branches: dict[int, object] = {}
+        """The branch of each thread's latest call, which the thread itself sets."""
         self._last_new = -_START_TIME
 
     def note(self, thread: int) -> None:
@@ -57,6 +61,8 @@ class Threads:
                 activity.is_deciding |= is_racing
                 place = f"{stack[0].f_code.co_filename}:{stack[0].f_lineno}"
                 (activity.work if thread == self.root else activity.background).append(place)
+                if (branch := self.branches.get(thread)) and not (isinstance(branch, Future) and branch.done()):
+                    activity.busy.add(branch)
 
 
 def current_branch() -> object:
@@ -65,6 +71,22 @@ def current_branch() -> object:
     return next(
         (frame.f_locals["self"].future for frame in pooled if hasattr(frame.f_locals["self"], "future")), threading.current_thread()
     )
+
+
+def pool_siblings() -> set[object]:
+    """Returns the futures that the calling thread's pool, if it has one, has queued or is working on."""
+    if (queue := _worker_variables(_stack(sys._getframe())).get("work_queue")) is None:
+        return set()
+    items = gc.get_referents(queue)  # A SimpleQueue has no way to list its items.
+    items += [item for referent in items if isinstance(referent, list) for item in referent]  # before Python 3.13
+    for stack in map(_stack, sys._current_frames().values()):
+        if (variables := _worker_variables(stack)).get("work_queue") is queue and not _is_parked(stack):
+            items.append(variables.get("work_item"))
+    return {future for item in items if isinstance(future := getattr(item, "future", None), Future)}
+
+
+def _worker_variables(stack: list[FrameType]) -> dict[str, object]:
+    return next((dict(frame.f_locals) for frame in stack if _is_in([frame], "concurrent.futures.thread", "_worker")), {})
 
 
 def stacks_of(*threads: int | None) -> list[FrameType]:

@@ -1,6 +1,7 @@
 // What follows the error of a step without a policy, and what a step waits for after any failure.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { connect, NonRetryable, Snooze, type Execution } from "@carillon-scheduler/client/node";
 import { ExecutionState } from "@carillon-scheduler/client/v1";
 import { client, day, executionOf, gate, journalOf, jump, launch, launchWith, namesOf, resultNow, routesOf } from "./durable-jobs.js";
@@ -85,6 +86,52 @@ test("an error that no branch awaits yet fails the attempt instead of waiting fo
   await launch(t, routesOf(body));
   await server.advance(day);
   assert.deepEqual(ran, ["ship", "ship"]);
+});
+
+test("an error that no branch has awaited is not recorded by other steps", async (t) => {
+  const { ran, ship } = shop();
+  const body: Body = async (e) => {
+    const shipment = ship(e);
+    for (const name of ["bill", "mail", "archive"]) {
+      await e.run(name, () => 0);
+    }
+    return shipment;
+  };
+  const job = await launch(t, routesOf(body));
+  await server.advance(day);
+  assert.deepEqual([await resultNow(job), ran], ["shipped", ["ship", "ship"]]);
+});
+
+test("an uncaught error is retried, although a sibling makes a call during a slow finally", async (t) => {
+  const { ran, ship } = shop();
+  const [failed, mailing] = [gate(), gate()];
+  const body: Body = async (e) => {
+    const notify = e.run("bill", () => failed.opened).then(() => (mailing.open(), e.run("mail", () => 0)));
+    try {
+      await Promise.all([ship(e), notify]);
+    } finally {
+      failed.open();
+      await mailing.opened;
+      for (let turn = 0; turn < 20; turn++) {
+        await setImmediate();
+      }
+    }
+  };
+  await launch(t, routesOf(body));
+  await server.advance(day);
+  assert.deepEqual(ran, ["ship", "ship"]);
+});
+
+test("a copy is no instance of a class with the same name and other base classes", async (t) => {
+  const other = { OutOfStock: class OutOfStock extends Error {} };
+  const seen: boolean[][] = [];
+  const body: Body = (e) =>
+    shop()
+      .ship(e)
+      .catch((error) => (seen.push([error instanceof other.OutOfStock, error instanceof OutOfStock]), e.sleep("settle", 1000)));
+  await launch(t, routesOf(body));
+  await server.advance(1000);
+  assert.deepEqual(seen, Array(2).fill([false, true]));
 });
 
 test("an error that wins a race wins the replay, although it is recorded later", async (t) => {

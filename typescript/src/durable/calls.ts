@@ -115,6 +115,11 @@ export class Calls {
     return this.#rejected.get(error)?.wasAwaited === false || unhandledErrors.has(error as object);
   }
 
+  /** Reports whether no code can have seen a call's error. Unlike an unhandled rejection, that is certain. Primitives have no identity. */
+  isUnread(error: unknown): boolean {
+    return Object(error) === error && this.#rejected.get(error)?.wasAwaited === false;
+  }
+
   get hasUnnoticedError(): boolean {
     return [...this.#rejected.keys()].some((error) => this.isUnnoticed(error));
   }

@@ -51,8 +51,13 @@ function prototypesOf(value: object): object[] {
   return prototype === null || prototype === Object.prototype ? [] : [prototype, ...prototypesOf(prototype)];
 }
 
+/** Returns the names of a prototype's class and of its base classes. */
+export function lineageOf(prototype: object): string[] {
+  return [prototype, ...prototypesOf(prototype)].map(({ constructor }) => constructor.name);
+}
+
 function classesOf(error: Error): Description {
-  const types = prototypesOf(error).map(({ constructor }) => constructor.name);
+  const types = lineageOf(Object.getPrototypeOf(error) as object);
   return { types, brands: types.filter((type) => Symbol.for(`carillon.${type}`) in error) };
 }
 
@@ -143,6 +148,9 @@ export function build({ types, brands = [], value, properties = {}, cause, error
   if (cause) {
     define("cause", build(cause, source.cause));
   }
-  answerInstanceof(copy, ({ name }) => types.includes(name));
+  answerInstanceof(copy, ({ prototype }) => {
+    const lineage = lineageOf(prototype);
+    return types.some((_, first) => lineage.every((name, i) => types[first + i] === name));
+  });
   return copy;
 }

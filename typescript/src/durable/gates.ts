@@ -14,7 +14,7 @@ const orderStep = 1 / 4096;
  * Decides what must happen between a failure and the handler's next call.
  *
  * The error of a step without a policy is not recorded at once, because the job's next attempt must call the function again if the handler
- * does not catch it. It is recorded before any later call begins, together with its place among the outcomes.
+ * does not catch it. Once it has been read, it is recorded before any later call begins, with its place among the outcomes.
  *
  * After any failure, the next step also waits for the steps that are in progress, so that a compensation cannot overtake what it undoes. A
  * call with which a branch continues directly after its own success is a bystander, and does not wait.
@@ -53,7 +53,7 @@ export class Gates {
   }
 
   admit(request: Request): void {
-    request.follows = [...this.unrecorded];
+    request.follows = [...this.unrecorded].filter(({ copy }) => !this.calls.isUnread(copy));
     request.isBystander = this.isBystanderRunning;
     request.followsFailure = this.#isDeferring && !request.isBystander;
   }
@@ -83,7 +83,11 @@ export class Gates {
     if (this.#settleGuesses(requests, withheld, receivedOrder)) {
       return undefined;
     }
-    this.#record(withheld.flatMap(({ follows }) => follows));
+    const reacting = withheld.filter(({ follows }) => follows.some((error) => this.unrecorded.has(error)));
+    if (reacting.length > 0 && reacting.every(({ isBystander }) => isBystander) && this.waiter.waitsForShortWork()) {
+      return undefined; // The error may be on its way out of the handler.
+    }
+    this.#record(reacting.flatMap(({ follows }) => follows));
     if (this.isWriting) {
       return undefined;
     }

@@ -1,5 +1,5 @@
 import { JournalKind, type JournalEntry } from "../gen/carillon/v1/journal_service_pb.js";
-import { answerInstanceof } from "./copies.js";
+import { answerInstanceof, lineageOf } from "./copies.js";
 import type { Entries } from "./entries.js";
 import type { Replay } from "./replay.js";
 import type { Request } from "./request.js";
@@ -65,7 +65,7 @@ export class Guesses {
     answerInstanceof(copy, (type) => {
       if (isOpen() && type !== AggregateError) {
         note(type.name);
-        types.unshift(type.name);
+        types.unshift(...lineageOf(type.prototype));
       }
       return types.includes(type.name);
     });

@@ -87,14 +87,19 @@ export class Waiter {
 
   /** Reports whether a branch may be on its way to a durable call, and would miss the cancellation. */
   delaysInterruption(mayAllHaveLost: boolean): boolean {
+    return this.waitsForShortWork(mayAllHaveLost) || !this.calls.isAwaited;
+  }
+
+  /** Reports whether a branch is in a short timer or in I/O outside a step, and if so checks again soon. */
+  waitsForShortWork(mayBeUnseen = false): boolean {
     const work = this.delivery.scope?.ordinaryWork() ?? [];
     const hasWork = work.some(({ timerMs = 0 }) => timerMs < maxInterruptionDelayMs);
     const idleMs = performance.now() - this.#progressAt;
-    const waits = (hasWork && idleMs < maxInterruptionDelayMs) || (mayAllHaveLost && idleMs < unseenWorkMs);
+    const waits = (hasWork && idleMs < maxInterruptionDelayMs) || (mayBeUnseen && idleMs < unseenWorkMs);
     if (waits) {
       this.wakeIn(ordinaryCheckMs);
     }
-    return waits || !this.calls.isAwaited;
+    return waits;
   }
 
   #lingerLeftMs(): number {

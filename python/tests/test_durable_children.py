@@ -20,7 +20,7 @@ def test_only_the_child_that_lost_a_race_is_cancelled(app, work):
         mail, loser = [await job.start_async(name, child.job()) for name in ("mail", "loser")]
         race = [asyncio.create_task(call) for call in (loser.result_async(), job.run_async("fast", int))]
         await asyncio.wait(race, return_when=asyncio.FIRST_COMPLETED)
-        return mail.job_id, loser.job_id
+        return [mail.job_id, loser.job_id]
 
     work(app, linger=0)
     mail, loser = map(app.client.handle, parent.enqueue().result(HANG))

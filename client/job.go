@@ -89,6 +89,8 @@ type Job struct {
 	// SupersedeRetries cancels the previous job with the same DebounceKey even if that is
 	// a workflow or has durable steps, instead of waiting for it to finish.
 	SupersedeRetries bool
+	// StartPaused creates the job in the paused state, so that nothing runs until it is resumed.
+	StartPaused bool
 	// CreateBefore is a deadline for the create, on the server's clock; see
 	// [WithCreateBefore]. The zero time means none.
 	CreateBefore time.Time
@@ -135,7 +137,7 @@ func (j Job) Spec() *JobSpec {
 		CatchUpPerMinute: j.CatchUpPerMinute, PauseAfterFailures: j.PauseAfterFailures,
 		AttemptTimeout: duration(j.AttemptTimeout), UniqueKey: j.UniqueKey, DebounceKey: j.DebounceKey,
 		TagId:           j.TagID,
-		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries,
+		DebounceMaxWait: duration(j.DebounceMaxWait), SupersedeRetries: j.SupersedeRetries, StartPaused: j.StartPaused,
 		SequenceKey: j.SequenceKey, SequenceOnFailure: j.SequenceOnFailure, Steps: stepSpecs(j.Steps), RunTimeout: duration(j.RunTimeout),
 		CleanupTimeout: duration(j.CleanupTimeout), AtMostOnce: j.AtMostOnce,
 	}

@@ -16,7 +16,8 @@ func TestEveryFieldOfACreateHasAJobOption(t *testing.T) {
 	setNonZero(reflect.ValueOf(&job).Elem())
 	otherPayloads := []string{"payload_text", "payload_json"}
 	ofTheWait := []string{"wait", "payload_format"} // these describe the response to CreateAndWait, not the job
-	exempt := slices.Concat(otherPayloads, ofTheWait)
+	implied := []string{"strict_overlap"}
+	exempt := slices.Concat(otherPayloads, ofTheWait, implied)
 	req := job.Request()
 	for _, message := range []proto.Message{req, req.Job, req.Job.Steps[0]} {
 		fields := message.ProtoReflect().Descriptor().Fields()

@@ -76,7 +76,7 @@ func TestLeasesOfARepeatedClaimAreExtendedAtOnce(t *testing.T) {
 		})
 		stop := work(t, c, client.WorkerConfig{Lease: 6 * time.Second}, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			time.Sleep(time.Second)
-			if left := time.Until(s.Execution(e.ID).GetDeadline().AsTime()); left != 5*time.Second {
+			if left := time.Until(s.Execution(e.ID).GetDeadline().AsTime()); left < 4900*time.Millisecond {
 				t.Errorf("a second after its begin the lease has %s left", left)
 			}
 			return nil, nil

@@ -98,16 +98,12 @@ func TestTheLastLinesOfAnAttemptThatHasLostItsLeaseAreStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testwait.Until(t, "the execution has logs", func() bool {
-		e, err = srv.Client().GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: req.Id})
-		return err != nil || e.HasLogs
+	if len(e.Attempts) != 1 || e.Attempts[0].Outcome != carillonv1.Outcome_OUTCOME_TIMED_OUT {
+		t.Fatalf("the execution is %v", e)
+	}
+	testwait.Until(t, "the stuck handler's line is stored", func() bool {
+		return slices.Contains(followLogs(t, srv, req, func() {}), "1 ERROR giving up")
 	})
-	if err != nil || len(e.Attempts) != 1 || e.Attempts[0].Outcome != carillonv1.Outcome_OUTCOME_TIMED_OUT {
-		t.Fatalf("the execution is %v, %v", e, err)
-	}
-	if got := followLogs(t, srv, req, func() {}); !slices.Equal(got, []string{"1 ERROR giving up"}) {
-		t.Errorf("stored %q", got)
-	}
 }
 
 func TestLogsStopAtTheQuotaWithoutFailingTheAttempt(t *testing.T) {

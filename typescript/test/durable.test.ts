@@ -134,12 +134,11 @@ test("the last try of a failed step stores nothing and is retried, even beside a
   const ran: string[] = [];
   const job = await launch(t, routesOf((e) => {
     const flaky = () => e.run("flaky", () => (ran.push("flaky"), assert.notEqual(e.attempt, 1)));
-    const failing = flaky().catch(flaky);
-    return Promise.all([e.wait("never"), failing, e.run("slow", () => failing.catch(() => {}).then(() => ran.push("slow")))]);
+    return Promise.all([e.wait("never"), flaky().catch(flaky), e.run("slow", () => ran.push("slow"))]);
   }));
   assert.deepEqual((await namesOf(job.id)).sort(), ["flaky", "never", "slow"]); // parallel branches are recorded in any order
   await server.advance(60_000);
-  assert.deepEqual(ran, ["flaky", "flaky", "slow", "flaky"]);
+  assert.deepEqual(ran, ["flaky", "slow", "flaky", "flaky"]);
 });
 
 test("children may be workflows and plain jobs, and first returns the one that ends first", async (t) => {

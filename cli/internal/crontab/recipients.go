@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -136,6 +137,9 @@ func (r *recipients) update(t *table) {
 func (r *recipients) save() error {
 	content, err := json.Marshal(r.lines)
 	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(r.path), 0o700); err != nil {
 		return err
 	}
 	return atomicfile.Write(r.path, append(content, '\n'), 0o600)

@@ -141,6 +141,8 @@ func (e *Execution) settle(err error) error {
 		return &outdated{end.Failure}
 	case end.Failure != nil:
 		return end.Failure
+	case end.IsReplay && e.atMostOnce: // a release would make it a dead letter
+		return fmt.Errorf("%w: %w", journal.ErrSuspended, SnoozeFor(0))
 	case end.IsReplay:
 		return Release(journal.ErrSuspended)
 	case len(end.Awaits) > 0:

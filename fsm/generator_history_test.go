@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -31,6 +32,7 @@ func (r *recorder) history(t *testing.T, mode storagev1.ReleaseMode, n int) {
 	r.play(n / 3)
 	r.forgetSettings()
 	r.retryByFilter()
+	r.requeueByFilter()
 }
 
 // retryByFilter starts tasks that retry executions, and runs their first step at once. A random step seldom finds one still retrying.
@@ -41,6 +43,16 @@ func (r *recorder) retryByFilter() {
 		r.entry(start)
 		r.entry(&storagev1.Command{StepTask: &storagev1.StepTask{Id: start.StartTask.Id}})
 		r.play(2)
+	}
+}
+
+// requeueByFilter requeues the dead letters of a tenant that has some. A random task seldom finds one that it may requeue.
+func (r *recorder) requeueByFilter() {
+	if dead, _ := rows.Page(r.s, []byte{KindDead}, []byte{KindDead + 1}, 1); len(dead) > 0 {
+		filter := &storagev1.Filter{Tenant: rows.ExecutionAt(r.s, dead[0].Key).Tenant}
+		start := &storagev1.StartTask{Id: "requeue", Kind: storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, Filter: filter}
+		r.entry(&storagev1.Command{StartTask: start})
+		r.entry(&storagev1.Command{StepTask: &storagev1.StepTask{Id: "requeue", Limit: 100}})
 	}
 }
 

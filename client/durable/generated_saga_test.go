@@ -65,7 +65,9 @@ func (s *saga) run(ctx context.Context, p sagaPart) error {
 		}
 		return second(ctx)
 	case "all":
-		slow := func(ctx context.Context) error { return s.run(ctx, sagaPart{kind: "plain", name: p.name + " slow", requests: 30}) }
+		slow := func(ctx context.Context) error {
+			return s.run(ctx, sagaPart{kind: "plain", name: p.name + " slow", requests: 30})
+		}
 		return durable.Parallel(ctx, slow, first, second)
 	case "try":
 		return s.compensate(ctx, p.name, first(ctx))

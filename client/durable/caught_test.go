@@ -261,10 +261,14 @@ func TestALingeringParentGetsTheResultOfARequeuedChild(t *testing.T) {
 			ids <- e.ID
 			return nil, client.NonRetryable(io.EOF)
 		case string(e.Payload) == "b":
-			<-mayEnd
+			select {
+			case <-mayEnd:
+			case <-t.Context().Done():
+			}
 		case e.JobID == "parent":
-			a, _ := durable.StartJob[struct{}](ctx, "a", client.Job{Payload: []byte("a")})
+			// A child that is started after a failure could be a compensation, so the one that fails comes last.
 			b, _ := durable.StartJob[struct{}](ctx, "b", client.Job{Payload: []byte("b")})
+			a, _ := durable.StartJob[struct{}](ctx, "a", client.Job{Payload: []byte("a")})
 			outcomes, err := durable.Gather(ctx, a, b)
 			if err != nil {
 				return nil, err

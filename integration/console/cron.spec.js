@@ -8,11 +8,11 @@ test("the email about a failing line of a crontab leads to its output", async ({
   const awaitFailure = await startSender(["cron", "--listen", "127.0.0.1:0", "crontab"], { crontab });
   const output = "the disk is 100 percent full";
 
-  const { to, text, log } = await awaitFailure();
+  const { to, text, log: cronLog } = await awaitFailure();
   expect(to).toEqual(["ada@example.org"]);
   expect(text).toContain(output);
 
-  await page.goto(log.match(/http:\S+sign-in\?owner=\w+/)[0]);
+  await page.goto(cronLog.match(/http:\S+sign-in\?owner=\w+/)[0]);
   await page.goto(text.match(/^Console: (http:\/\/127\.0\.0\.1:\S+)/m)[1]);
   const log = page.getByRole("group", { name: "Log of attempt 1" });
   await expect(log).toBeVisible();

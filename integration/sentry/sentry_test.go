@@ -81,7 +81,7 @@ func TestEachFinalFailureIsOneEvent(t *testing.T) {
 		}
 	}
 	stop := server.Work(config, handle)
-	server.Advance(time.Minute)
+	server.Advance(3 * time.Hour)
 	stop()
 
 	events.mu.Lock()

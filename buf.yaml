@@ -19,3 +19,7 @@ breaking:
     - FILE
   ignore:
     - proto/google
+  # Nodes only exchange the binary encoding, so a field between them may go if its number is reserved. integration/compat checks that.
+  ignore_only:
+    FIELD_NO_DELETE:
+      - proto/carillon/cluster

@@ -27,7 +27,8 @@ var apiName = regexp.MustCompile(`^proto/carillon/v1/.*?"([A-Za-z]\w*)"`)
 // compareProto runs buf breaking. A change to the encodings or the stored format is never allowed. The other rules of the tree's
 // buf.yaml protect generated code, and the changelog can announce such a change in the public API.
 func compareProto(ctx context.Context, t *tree, baseline string) (changes []change, err error) {
-	const encodingRules = `{"version": "v2", "modules": [{"path": "proto"}], "breaking": {"use": ["WIRE_JSON"], "ignore": ["proto/google"]}}`
+	const encodingRules = `{"version": "v2", "modules": [{"path": "proto"}], "breaking": {"use": ["WIRE_JSON"], "ignore": ["proto/google"],
+		"ignore_only": {"FIELD_NO_DELETE_UNLESS_NAME_RESERVED": ["proto/carillon/cluster"]}}}`
 	ofEncodings, err := findBreaks(ctx, t, baseline, "--config", encodingRules)
 	if err != nil {
 		return nil, err

@@ -42,7 +42,8 @@ def test_a_lingering_parent_gets_the_result_of_a_requeued_child(app, work):
     @app.task
     def parent():
         job = current()
-        return [outcome is True for outcome in job.gather([job.start(name, child.job(name)) for name in "ab"])]
+        b, a = (job.start(name, child.job(name)) for name in "ba")  # A child that follows a failure could be a compensation.
+        return [outcome is True for outcome in job.gather([a, b])]
 
     work(app, linger=60, concurrency=5)
     job = parent.enqueue()

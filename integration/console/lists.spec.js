@@ -145,7 +145,7 @@ test("executions are listed by state, and a viewer sees no errors", async ({ pag
     expect(await page.content()).not.toContain("no such user");
   }
   await open("jobs");
-  await expect(rows(page)).toHaveCount(5);
+  await expect(rows(page)).toHaveCount(6);
   await expect(page.getByRole("link", { name: "New job" })).toHaveCount(0);
 });
 

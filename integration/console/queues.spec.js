@@ -145,7 +145,8 @@ test("a retry policy is set, corrected and removed, and the queue's jobs follow 
   expect(await policy()).toBeUndefined();
 });
 
-test("a viewer of one tenant sees a queue without its counts or actions", async ({ page, open, api, tenant, queue, signInAs }) => {
+test("a viewer of one tenant sees a queue without its counts or actions", async ({ page, open, api, tenant, queue, createJob, signInAs }) => {
+  await createJob({ id: "uses-the-queue" });
   await api("QueueService/CreateQueue", { queue: { name: queue, concurrency: 3, draining: true } });
   await signInAs("viewer", { tenants: [tenant] });
   await open("queues");

@@ -65,6 +65,9 @@ func list(s *server, procedure, items, filter string) []object {
 	}
 }
 
+// formerDefault is the difference for a setting that releases up to 0.5.0 omitted, because it had the value that was their default.
+const formerDefault = "/retry/strictMaxElapsed:\n   got false\n  want null"
+
 // expectObservations waits until the server reads as reported. Some values, such as a tenant's usage, are recounted after a start.
 func expectObservations(s *server, r *report) {
 	expectObservationsExcept(s, r, func(string) bool { return false })
@@ -75,6 +78,7 @@ func expectObservationsExcept(s *server, r *report, isIgnored func(difference st
 	s.await("everything reads as the release reported it", func() bool {
 		if got := observe(s, r.Requests); s.err == nil {
 			diffs = slices.DeleteFunc(differences("", r.Observations, got), isIgnored)
+			diffs = slices.DeleteFunc(diffs, func(diff string) bool { return strings.HasSuffix(diff, formerDefault) })
 		}
 		return len(diffs) == 0
 	})

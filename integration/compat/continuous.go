@@ -35,7 +35,7 @@ func (b *continuousBackup) restore(ctx context.Context, at, dir string) error {
 	if err := b.fixture.run(ctx, append([]string{"backup", "verify"}, b.readFlags...)...); err != nil {
 		return err
 	}
-	return b.fixture.run(ctx, append([]string{"backup", "restore", "--at", at, "--data", dir}, b.readFlags...)...)
+	return b.fixture.restore(ctx, dir, append([]string{"--at", at}, b.readFlags...)...)
 }
 
 // awaitArchived waits until the recovery point has reached the clock, and returns the id of the archive's history.

@@ -78,6 +78,15 @@ func (f *fixture) run(ctx context.Context, args ...string) error {
 	return err
 }
 
+// restore runs backup restore into a plaintext directory. Before level 4, a backup does not say whether its cluster was encrypted.
+func (f *fixture) restore(ctx context.Context, dir string, flags ...string) error {
+	args := append([]string{"backup", "restore", "--data", dir}, flags...)
+	if f.Level < 4 {
+		args = append(args, "--allow-unencrypted")
+	}
+	return f.run(ctx, args...)
+}
+
 // writeKey writes the key of the encrypted archives to a file in dir, and returns the flag that names the file.
 func writeKey(dir string) (flag string, err error) {
 	path := filepath.Join(dir, "key")

@@ -159,7 +159,7 @@ func TestBackupRestoresWhole(t *testing.T) {
 			t.Run(archive, func(t *testing.T) {
 				from, dir := append(flags, "--from", unpackFixture(t, f, archive)), t.TempDir()
 				must(t, f.run(t.Context(), append([]string{"backup", "verify"}, from...)...))
-				must(t, f.run(t.Context(), append([]string{"backup", "restore", "--data", dir}, from...)...))
+				must(t, f.restore(t.Context(), dir, from...))
 				expectRestored(t, f, dir)
 			})
 		}

@@ -65,8 +65,9 @@ func list(s *server, procedure, items, filter string) []object {
 	}
 }
 
-// formerDefault is the difference for a setting that releases up to 0.5.0 omitted, because it had the value that was their default.
-const formerDefault = "/retry/strictMaxElapsed:\n   got false\n  want null"
+// keepsItsMeaning matches the differences that are allowed: a receipt has lost its warnings, or a job shows a setting that releases up to
+// 0.5.0 omitted because it had their default.
+var keepsItsMeaning = regexp.MustCompile(`^/retry [^/]*/warnings:\n +got null\n|/retry/strictMaxElapsed:\n +got false\n +want null$`)
 
 // expectObservations waits until the server reads as reported. Some values, such as a tenant's usage, are recounted after a start.
 func expectObservations(s *server, r *report) {
@@ -78,7 +79,7 @@ func expectObservationsExcept(s *server, r *report, isIgnored func(difference st
 	s.await("everything reads as the release reported it", func() bool {
 		if got := observe(s, r.Requests); s.err == nil {
 			diffs = slices.DeleteFunc(differences("", r.Observations, got), isIgnored)
-			diffs = slices.DeleteFunc(diffs, func(diff string) bool { return strings.HasSuffix(diff, formerDefault) })
+			diffs = slices.DeleteFunc(diffs, keepsItsMeaning.MatchString)
 		}
 		return len(diffs) == 0
 	})

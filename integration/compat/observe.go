@@ -173,7 +173,8 @@ func runRestoredWork(s *server, r *report) object {
 
 // expectDeliveries fails unless workers received the same executions as under the release.
 func expectDeliveries(s *server, want, got object) {
-	if diffs := differences("", want, got); len(diffs) > 0 {
+	isLevel := func(diff string) bool { return strings.Contains(diff, "/level:\n") } // A lease shows the cluster's, which may have risen.
+	if diffs := slices.DeleteFunc(differences("", want, got), isLevel); len(diffs) > 0 {
 		s.fail("the deliveries differ from those of the release:\n%s", strings.Join(diffs, "\n"))
 	}
 }

@@ -356,7 +356,7 @@ test-python: test-binary ## Test the Python SDK against a real server, PostgreSQ
 test-python-versions: test-binary ## Test Python's arguments and durable branches on the oldest and newest versions (needs .ci/install-tools)
 	cd python && for version in 3.10 3.14; do \
 	  CARILLON_BINARY='$(TEST_BINARY)' ../bin/.python$$version/bin/python3 -m pytest -q tests/test_arguments.py tests/test_round_trip.py \
-	    tests/test_durable_branches.py tests/test_durable_unread_cancellations.py || exit; \
+	    tests/test_durable_branches.py tests/test_durable_cleanup.py tests/test_durable_caught_errors.py || exit; \
 	done
 
 # The scenarios mostly wait, so more of them than there are cores run at once.

@@ -90,15 +90,13 @@ func newDeferredBacklog(f *fleet) *deferredBacklog {
 // handOverDeferral makes an upgraded node the leader once a leader of the release defers jobs that would otherwise count as missed.
 // It starts a deferral whenever there is none.
 func (b *deferredBacklog) handOverDeferral(upgraded *server) {
-	var overloaded atomic.Pointer[server]
-	defer b.overload(&overloaded)()
+	defer b.overload()()
 	await(b.t, "the release defers jobs that are over a minute late", func() bool {
 		leader := b.leader(0)
 		if leader == upgraded {
 			b.moveLeader(0, b.others(leader)[0])
 			return false
 		}
-		overloaded.Store(leader)
 		switch age := time.Since(b.lastDue); {
 		case !b.defersLastJob(leader):
 			b.add(leader, 3*congestingBatch, overdueLateness)
@@ -138,19 +136,23 @@ func (b *deferredBacklog) add(s *server, jobs int, lateness time.Duration) {
 	b.created += jobs
 }
 
-// overload suspends a leader for most of the time, and keeps the worker from pausing, until stop is called.
-// The replica loop measures its work in elapsed time, so it then counts as busy even on a fast machine.
-func (b *deferredBacklog) overload(leader *atomic.Pointer[server]) (stop func()) {
+// overload suspends the nodes for most of the time, and keeps the worker from pausing, until stop is called.
+// The replica loop measures its work in elapsed time, so it then counts as busy even on a fast machine. A leader that was slow on its own
+// would hand over.
+func (b *deferredBacklog) overload() (stop func()) {
+	signalAll := func(signal syscall.Signal) {
+		for _, s := range b.nodes {
+			_ = s.Cmd.Process.Signal(signal) // add fails if a process has ended
+		}
+	}
 	b.isEager.Store(true)
 	var throttle sync.WaitGroup
 	throttle.Go(func() {
 		for b.isEager.Load() {
 			time.Sleep(50 * time.Millisecond)
-			if s := leader.Load(); s != nil {
-				_ = s.Cmd.Process.Signal(syscall.SIGSTOP) // add fails if the process has ended
-				time.Sleep(250 * time.Millisecond)
-				_ = s.Cmd.Process.Signal(syscall.SIGCONT)
-			}
+			signalAll(syscall.SIGSTOP)
+			time.Sleep(250 * time.Millisecond)
+			signalAll(syscall.SIGCONT)
 		}
 	})
 	return func() {

@@ -91,6 +91,8 @@ func (c *Call) callOnce(step Step) error {
 	invocation := &Invocation{Call: c}
 	timedOut, err := c.invoke(invocation, step, policy)
 	runTime := durationpb.New(time.Since(began))
+	// A step without a policy that the handler has cancelled has failed. A replay could otherwise run it before the handler cancels again.
+	isStopped := c.isStopped(policy) && (policy != nil || c.attempt.scope.Interrupted() != nil || context.Cause(c.ctx) == errLostRace)
 	item := &carillonv1.RecordJournalItem{HadRoom: true}
 	switch {
 	case err == nil:
@@ -99,10 +101,10 @@ func (c *Call) callOnce(step Step) error {
 			return c.FailPermanently(err)
 		}
 		item.Entry = &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: result, Policy: policy, RunTime: runTime}}
-	case policy == nil && (c.isStopped(nil) || !isOrdered || wraps(err, ErrSuspended)):
+	case policy == nil && (isStopped || !isOrdered || wraps(err, ErrSuspended)):
 		c.NoteError(err)
 		return err
-	case c.isStopped(policy):
+	case isStopped:
 		return c.contextError(policy)
 	default:
 		failure := c.attempt.scope.FailureOf(err)

@@ -1,7 +1,11 @@
 """A task in a process is interrupted first, and killed only after a grace period. Nothing of it is left."""
 
+import asyncio
+import contextlib
 import os
 import signal
+import subprocess
+import threading
 from pathlib import Path
 
 import pytest
@@ -86,3 +90,35 @@ def test_a_killed_task_leaves_no_shared_memory(app, start_pool, tmp_path, ending
     if ending == "killed worker":
         os.killpg(worker.pid, signal.SIGKILL)
     eventually(lambda: not any(map(os.path.exists, paths)))
+
+
+def die_just_before(stop):
+    threading.Timer(0.01, stop).start()
+    raise subprocess.CalledProcessError(-15, "ship")
+
+
+def test_a_blocking_step_of_an_async_task_notices_the_stop(app, work):
+    @app.task
+    async def order():
+        carillon.current().with_policy(max_attempts=1).run("ship", die_just_before, worker.stop)
+
+    worker, job = work(app, concurrency=1, grace=3600), order.enqueue()
+    eventually(lambda: outcomes_of(app.client, job) == ["released"])
+    assert job.journal() == []
+
+
+def test_a_task_that_has_noticed_the_stop_is_still_interrupted(app, work):
+    was_cancelled = threading.Event()
+
+    @app.task
+    async def order():
+        with contextlib.suppress(BaseException):
+            await carillon.current().run_async("ship", die_just_before, worker.stop)
+        try:
+            await asyncio.sleep(2 * HANG)
+        finally:
+            was_cancelled.set()
+
+    worker = work(app, concurrency=1, grace=0.2)
+    order.enqueue()
+    assert was_cancelled.wait(HANG)

@@ -142,7 +142,7 @@ class Attempt:
         self._payload = lease.get("payload", "")
         self._has_payload_ref = bool(lease.get("payloadRef"))
         self._deadline = lease["received"] + _timeout_of(lease)
-        self._was_called = self._was_forced = False
+        self._was_called = self._was_forced = self._was_interrupted = False
         self._coroutine: Abandonable | None = None
         self._thread: int | None = None
         self._thread_lock = threading.Lock()
@@ -177,8 +177,10 @@ class Attempt:
         self.host.send((kind, self._number, *details))
 
     def interrupt(self, reason: Reason) -> None:
-        if not self.execution.cancelled.is_set():
-            self.execution.reason = reason
+        if not self._was_interrupted:
+            self._was_interrupted = True
+            if not self.execution.cancelled.is_set():  # The task may have noticed the stop signal first.
+                self.execution.reason = reason
             self.execution.cancelled.set()
             self._journal.stop_functions(Abandonable.cancel)
             if self._journal.is_used:
@@ -195,7 +197,7 @@ class Attempt:
             self.execution.reason = "timeout"
         for thread in self.call_threads.copy():
             raise_in_thread(thread, Interrupted)
-        if self._coroutine and self._thread and not self.execution.cancelled.is_set():  # The task blocks the event loop.
+        if self._coroutine and self._thread and not self._was_interrupted:  # The task blocks the event loop.
             raise_in_thread(self._thread, Interrupted)
         elif self._thread_id is not None and not _is_unwinding():
             self._thread_id = None
@@ -232,12 +234,12 @@ class Attempt:
             self._journal_error.__cause__ = raised
         return self._journal_error
 
-    async def notice_stop_signal(self, error: BaseException) -> None:
-        """Interrupts the attempt if the worker's own stop signal has caused an error. It blocks if the thread has no event loop."""
+    async def notice_stop_signal(self, error: BaseException, is_async: bool) -> None:
+        """Interrupts the attempt if the worker's own stop signal has caused an error. Without is_async, it blocks and never suspends."""
         if self.execution.reason or not isinstance(error, Exception | SystemExit) or isinstance(error, Snooze):
             return
-        is_async, shutdown = asyncio._get_running_loop() is not None, self.host.shutdown
-        if not is_async and not self.host.options.in_own_process:
+        shutdown = self.host.shutdown
+        if asyncio._get_running_loop() is None and not self.host.options.in_own_process:
             self._let_signal_handlers_run()
         if not shutdown.may_explain(error):
             return
@@ -306,7 +308,7 @@ class Attempt:
                         _background.run(self.execution._carillon_scheduler().close())
             outcome = self._success(result)
         except BaseException as error:  # Even sys.exit() must fail only this attempt.
-            run_inline(self.notice_stop_signal(error))
+            run_inline(self.notice_stop_signal(error, is_async=False))
             outcome = self._failure(error)
         self._finish(outcome)
 
@@ -322,7 +324,7 @@ class Attempt:
             outcome = self._success(result)
         except BaseException as error:
             with contextlib.suppress(asyncio.CancelledError):  # Another interruption has come first.
-                await self.notice_stop_signal(error)
+                await self.notice_stop_signal(error, is_async=True)
             outcome = self._failure(error)
         while self.thread_calls and self.execution.reason:  # The next attempt must not run beside them.
             await asyncio.sleep(0.05)

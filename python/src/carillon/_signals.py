@@ -24,7 +24,7 @@ SKEW = 0.5
 _KILLED = {code for number in (1, 2, 15) for code in (-number, 128 + number)}
 """The exit codes of a process that SIGHUP, SIGINT or SIGTERM has ended, as Python and shells report them."""
 
-notice: contextvars.ContextVar[Callable[[BaseException], Awaitable[None]]] = contextvars.ContextVar("carillon.signals")
+notice: contextvars.ContextVar[Callable[[BaseException, bool], Awaitable[None]]] = contextvars.ContextVar("carillon.signals")
 """Interrupts the running attempt if the worker's stop signal has caused an error. Only a worker sets it."""
 
 

@@ -281,7 +281,7 @@ class Call:
                 raise
             run_time = {"runTime": duration("time", time.monotonic() - began)}
             if notice_stop_signal := _signals.notice.get(None):
-                await notice_stop_signal(error)
+                await notice_stop_signal(error, isinstance(self, AsyncCall))
             if not policy:
                 return self._fail_without_policy(error, attempt, run_time)
             self._raise_if_stopped()

@@ -134,6 +134,21 @@ def test_once_in_a_step_cannot_join_a_block_of_psycopg(app, work, database):
     expect_refusal(start(app, work, task), "psycopg")
 
 
+def test_a_step_may_read_with_psycopg_after_its_commit(app, work, database):
+    def task():
+        with psycopg.connect(database.url) as connection:
+
+            def commit_and_read():
+                outbox.enqueue(connection, app.job("mail"))
+                connection.commit()
+                connection.execute("SELECT 1")
+
+            current().run("read", commit_and_read)
+            current().run("write", outbox.enqueue, connection, app.job("mail"))
+
+    expect_refusal(start(app, work, task), "psycopg")
+
+
 def test_a_step_cannot_enqueue_in_an_outer_transaction_of_asyncpg(app, work, database):
     async def task():
         async with asyncpg.create_pool(database.url, min_size=1) as pool:

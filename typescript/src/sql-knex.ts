@@ -5,6 +5,7 @@ import { withoutAutocommit } from "./sql-drivers.js";
 /** The parts of a database or transaction that are used. */
 interface Knex {
   isTransaction?: boolean;
+  parentTransaction?: Knex;
   isCompleted(): boolean;
   raw(sql: string, values: Values): Promise<unknown> & { connection(connection: object): Promise<unknown> };
   transaction(body: (tx: Knex) => Promise<unknown>, config: { connection?: object }): Promise<unknown>;

@@ -34,6 +34,9 @@ function probeOf(tx: object, adapter: SqlAdapter): Probe | undefined {
     return isOpen && ["Drizzle", isOpen];
   }
   if (isKnex(tx)) {
+    if (tx.parentTransaction) {
+      return probeOf(tx.parentTransaction, adapter); // Releasing a savepoint commits nothing.
+    }
     return tx.isTransaction ? ["Knex", () => !tx.isCompleted()] : undefined;
   }
   if (isKysely(tx)) {

@@ -331,6 +331,17 @@ async function testOrm(t: TestContext, db: Database, api: typeof postgresql, orm
     await t.test("a function that calls rollback does not succeed", async () => {
       await assert.rejects(api.once(orm.db as Knex, delivery("rollback"), async (tx) => void (await tx.rollback())), /already complete/);
     });
+
+    await t.test("a savepoint does not end the transaction of a step", async (t) => {
+      const queue = `savepoint-${randomUUID()}`;
+      const kind = new Kind<null, void>("step", { queue });
+      const handler = kind.handle((_, execution) =>
+        (orm.db as Knex).transaction((tx) => execution.run("write", () => tx.transaction((inner) => api.enqueue(inner, {})))),
+      );
+      t.after(server.work({ queues: [queue], logger: quiet }, route(handler)));
+      await client.jobs.createJob({ job: kind.job(null, { id: queue }) });
+      await assert.rejects(kind.result(client, queue), /open transaction of Knex/);
+    });
   }
 }
 

@@ -50,7 +50,15 @@ def psycopg_in_block(connection: Any) -> bool:
 
 def psycopg_open_transaction(connection: Any) -> str | None:
     is_own = getattr(connection, "_pool", None) is None and psycopg_in_transaction(connection)
-    return f"psycopg's transaction on the database {connection.info.dbname!r}" if is_own else None
+    return f"psycopg's transaction on the database {connection.info.dbname!r}" if is_own and not _has_only_read(connection.pgconn) else None
+
+
+def _has_only_read(pgconn: Any) -> bool:
+    """A query after a commit begins another transaction. PostgreSQL gives a transaction its id at the first write."""
+    if pgconn.pipeline_status:  # It allows no blocking query.
+        return False
+    result = pgconn.exec_(b"SELECT txid_current_if_assigned()")
+    return bool(result.ntuples) and result.get_value(0, 0) is None
 
 
 class CursorAdapter(Adapter):

@@ -125,7 +125,7 @@ def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
         del item["logs"]
     elif isinstance(error, TooLarge) and "succeeded" in item and not completion.is_shortened:  # The work is done, and must not run again.
         log.warning("the outcome of %s was rejected, sending it with a truncated result: %s", lease.id, error)
-        item["succeeded"] = {"result": to_base64(brief_result(base64.b64decode(item["succeeded"]["result"])))}
+        item["succeeded"]["result"] = to_base64(brief_result(base64.b64decode(item["succeeded"]["result"])))
         completion.is_shortened = True
     elif error.code == "invalid_argument" and not completion.is_replaced:
         log.warning("the outcome of %s was rejected, reporting the attempt as failed instead: %s", lease.id, error)

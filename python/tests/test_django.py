@@ -159,7 +159,7 @@ def test_a_job_is_rolled_back_with_atomic(project, app, enqueue):
     assert [job["id"] for job in jobs_in(app.client, project.queue)] == [direct.id]
 
 
-def test_the_handle_of_a_job_in_the_outbox_finds_that_job(project, app):
+def test_the_handle_of_a_job_in_the_outbox_finds_that_job(project, app, monkeypatch):
     key = project.queue
     options = [{}, {"unique_key": key}, {"debounce_key": key}, {"idempotency_key": key}, {"sequence_key": key}, {"id": key}]
     with transaction.atomic():
@@ -168,6 +168,9 @@ def test_the_handle_of_a_job_in_the_outbox_finds_that_job(project, app):
             handles[0].result()
     with pytest.raises(TimeoutError, match="still in the outbox"):
         handles[1].result(0)
+    with monkeypatch.context() as patch, pytest.raises(TimeoutError, match="still in the outbox"):
+        patch.setattr("carillon.django._handle._RELAY_TIMEOUT", 0)
+        handles[1].result()
     assert not jobs_in(app.client, key)
     project.start("django", "carillon_relay")
     project.work()

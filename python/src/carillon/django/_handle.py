@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import math
 import time
 from datetime import datetime, timezone
 from typing import Any
@@ -61,7 +60,7 @@ class OutboxHandle:
     async def _relayed_within(self, timeout: Duration | None) -> tuple[JobHandle[Any], float | None]:
         """Also returns what is left of the timeout."""
         if timeout is None:
-            return await self._relayed(math.inf), None
+            return await self._relayed(_RELAY_TIMEOUT), None
         deadline = time.monotonic() + seconds("timeout", timeout)
         return await self._relayed(seconds("timeout", timeout)), max(0, deadline - time.monotonic())
 

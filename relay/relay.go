@@ -187,8 +187,9 @@ func (r *Relay) Handle(ctx context.Context, e *client.Execution) ([]byte, error)
 	r.recordHealth(a, verdict)
 	r.metrics.observe(a, time.Since(began))
 	result, err := r.outcome(ctx, e, a, verdict)
+	mayHaveActed := a.sent && errors.Is(verdict, errUnavailable) || a.status/100 == 3 // a form's handler redirects when it is done
 	switch {
-	case e.MaxAttempts == 1 && a.sent && errors.Is(verdict, errUnavailable): // the host may have acted on it, so it is not sent again
+	case e.MaxAttempts == 1 && mayHaveActed: // it is not sent again
 	case probe && (errors.Is(verdict, errUnavailable) || errors.Is(verdict, errEndpointStillDown)):
 		// The host may be down. Snooze, so that probes do not use up the attempts of
 		// one execution after another.

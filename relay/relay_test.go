@@ -450,15 +450,17 @@ func TestFailedProbeWaitsLongerWithEachAttempt(t *testing.T) {
 }
 
 func TestAProbeDoesNotRepeatTheOnlyAttemptOfAJob(t *testing.T) {
-	url := receiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
-	r := to(t, url, func(c *Config) { c.Failures, c.Pause = 1, time.Millisecond })
-	for _, step := range []struct {
-		maxAttempts uint32
-		want        string
-	}{{2, "failure"}, {2, "snooze"}, {1, "failure"}} {
-		r.Gate(t.Context(), 1)
-		if _, err := r.Handle(t.Context(), &client.Execution{MaxAttempts: step.maxAttempts}); kindOf(err) != step.want {
-			t.Errorf("with %d attempts: got %v, want a %s", step.maxAttempts, err, step.want)
+	for _, status := range []int{http.StatusInternalServerError, http.StatusSeeOther} {
+		url := receiver(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
+		r := to(t, url, func(c *Config) { c.Failures, c.Pause = 1, time.Millisecond })
+		for _, step := range []struct {
+			maxAttempts uint32
+			want        string
+		}{{2, "failure"}, {2, "snooze"}, {1, "failure"}} {
+			r.Gate(t.Context(), 1)
+			if _, err := r.Handle(t.Context(), &client.Execution{MaxAttempts: step.maxAttempts}); kindOf(err) != step.want {
+				t.Errorf("status %d with %d attempts: got %v, want a %s", status, step.maxAttempts, err, step.want)
+			}
 		}
 	}
 }

@@ -26,7 +26,7 @@ function claims(...answers: ReturnType<typeof lease>[][]): Methods["claim"] {
   };
 }
 
-/** Runs a worker on a virtual clock until done returns true, which must take less than 10 virtual seconds. */
+/** Runs a worker on a virtual clock until done returns true, which must take less than a virtual minute. */
 async function workUntil(t: TestContext, methods: Partial<Methods>, handler: Handler, done: () => boolean, what: string) {
   useVirtualClock(t);
   const transport = createRouterTransport(({ service }) => service(WorkerService, { complete, ...methods }));
@@ -34,7 +34,7 @@ async function workUntil(t: TestContext, methods: Partial<Methods>, handler: Han
   const config = { queues: ["q"], concurrency: 1000, graceMs: 0, logger: quiet, captureLogs: true };
   const run = new Worker(new Carillon([transport]), config, handler).run(stop.signal);
   try {
-    await eventually(done, () => what, 10_000);
+    await eventually(done, () => what, 60_000);
   } finally {
     stop.abort();
     await run;
@@ -79,20 +79,20 @@ test("the last progress is repeated until it is answered, and the attempt's end 
   }
 });
 
-/** Responds to the first claim after 2 s, with a lease of 3 s that was granted after `waitedMs`. */
+/** Responds to the first claim after 20 s, with a lease of 30 s that was granted after `waitedMs`. */
 function slowClaim(waitedMs: number): Methods["claim"] {
   let calls = 0;
   return async (request, context) => {
     if (++calls > 1) {
       return claims()(request, context);
     }
-    await new Promise((resolve) => setTimeout(resolve, 2000));
-    return { leases: [lease("e", 3000)], waited: durationFromMs(waitedMs) };
+    await new Promise((resolve) => setTimeout(resolve, 20_000));
+    return { leases: [lease("e", 30_000)], waited: durationFromMs(waitedMs) };
   };
 }
 
 for (const [name, waitedMs, status, expected] of [
-  ["a long poll that has waited needs no heartbeat", 2000, HeartbeatStatus.OK, ["handler", "succeeded"]],
+  ["a long poll that has waited needs no heartbeat", 20_000, HeartbeatStatus.OK, ["handler", "succeeded"]],
   ["a lease that has aged on its way is confirmed first", 0, HeartbeatStatus.OK, ["heartbeat", "handler", "succeeded"]],
   ["a lease that has ended on its way starts no handler", 0, HeartbeatStatus.LOST, ["heartbeat", "released"]],
 ] as const) {

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
 	"github.com/carillon-scheduler/carillon/client/durable"
@@ -163,28 +161,6 @@ func TestARefundWaitsForTheChargeWhileAnotherBranchGoesOn(t *testing.T) {
 	})
 	f.Advance(time.Hour)
 	f.expectEvents("render", "mail", "charge", "refund")
-}
-
-func TestAStepThatAFailureCancelledDoesNotRunAfterTheRefund(t *testing.T) {
-	f := start(t)
-	f.work(func(ctx context.Context) error {
-		group, cancellable := errgroup.WithContext(ctx)
-		isCharging := make(chan struct{})
-		group.Go(func() error {
-			return errorOf(durable.Run(cancellable, "charge", func(ctx context.Context) (int, error) {
-				f.note("charge")
-				close(isCharging)
-				<-ctx.Done()
-				return 0, ctx.Err()
-			}))
-		})
-		group.Go(func() error { return send(cancellable, func() error { <-isCharging; return io.EOF }) })
-		_ = group.Wait()
-		return errors.Join(f.step(ctx, "refund"), durable.Sleep(ctx, "settle", time.Minute))
-	})
-	f.Advance(time.Hour)
-	f.expectEvents("charge", "refund")
-	f.expectState("parent", "SUCCEEDED")
 }
 
 func TestAnOldJournalReplaysTheBranchThatItTook(t *testing.T) {

@@ -94,7 +94,8 @@ func (e *StepError) Unwrap() error {
 // Run calls f unless the journal has its result, and returns the decoded stored result. If f
 // fails, Run returns a copy of its error for [errors.Is] and [errors.As], and the name may be tried
 // again. If the handler returns that error, the job is retried, and f is called again. If the handler
-// goes on, the failure is recorded, and every replay gets the same copy.
+// goes on, the failure is recorded, and every replay gets the same copy. A step whose context the
+// handler cancels fails in the same way, even if it has a policy.
 //
 // A crash before the result is stored repeats f; see [Key]. The function must use the context
 // that it is given, and cannot make durable calls.

@@ -479,7 +479,7 @@ func (c *Call) isBusy() bool { return c.phase == writing || c.phase == running &
 
 // isRetrying reports whether the call waits for the time to call its function again.
 func (c *Call) isRetrying() bool {
-	return c.phase == awaitingOutcome && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN && isPending(c.own.entry)
+	return c.phase == awaitingOutcome && c.kind == carillonv1.JournalKind_JOURNAL_KIND_RUN && isPending(c.own.entry) && c.unrecorded == nil
 }
 
 // isInterruptible reports whether a lost race ends the call. Other calls have had an effect, and return it.

@@ -79,7 +79,8 @@ func (c *Call) noteFailure() {
 // failWith returns the error of a step without a policy when it is its turn among the outcomes.
 func (c *Call) failWith(e *stepError) error {
 	a, s := c.attempt, &c.attempt.failures
-	e.name, e.failure.Attempt, e.failure.Policy = c.name, 1, &carillonv1.StepPolicy{MaxAttempts: 1}
+	attempt := c.entry().GetFailures() + 1 // a step that is cancelled between its retries has an entry
+	e.name, e.failure.Attempt, e.failure.Policy = c.name, attempt, &carillonv1.StepPolicy{MaxAttempts: attempt}
 	c.NoteError(e)
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -39,6 +39,30 @@ func isRecorded(err error) bool {
 
 // Run returns the finished entry of a step, and calls its function as often as that takes.
 func (c *Call) Run(step Step) (*carillonv1.JournalEntry, error) {
+	entry, err := c.run(step)
+	if err == nil || entry != nil || !c.wasCancelledByHandler() {
+		return entry, err
+	}
+	// It counts as a failure, because a replay could otherwise call the function before the handler cancels it again.
+	failure := c.attempt.scope.FailureOf(err)
+	if failure == nil {
+		return nil, c.Fail(err) // the handler must not compensate for a snooze
+	}
+	return nil, c.failWith(&stepError{failure: failure, description: errcopy.Describe(err), original: err, isCancellation: true})
+}
+
+// wasCancelledByHandler reports whether a step has ended without an outcome only because the handler has cancelled its context.
+func (c *Call) wasCancelledByHandler() bool {
+	a := c.attempt
+	if !errors.Is(c.ctx.Err(), context.Canceled) || !a.lease.IsOrdered || a.scope.Interrupted() != nil {
+		return false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return c.unrecorded == nil && c.halted() == nil && len(a.suspended) == 0 && !errors.Is(c.result, ErrCancelled)
+}
+
+func (c *Call) run(step Step) (*carillonv1.JournalEntry, error) {
 	policy, err := step.Policy()
 	c.lacksPolicy = policy == nil && err == nil
 	mustCall, err := c.prepare()
@@ -91,8 +115,7 @@ func (c *Call) callOnce(step Step) error {
 	invocation := &Invocation{Call: c}
 	timedOut, err := c.invoke(invocation, step, policy)
 	runTime := durationpb.New(time.Since(began))
-	// A step without a policy that the handler has cancelled has failed. A replay could otherwise run it before the handler cancels again.
-	isStopped := c.isStopped(policy) && (policy != nil || c.attempt.scope.Interrupted() != nil || context.Cause(c.ctx) == errLostRace)
+	isStopped := c.isStopped(policy)
 	item := &carillonv1.RecordJournalItem{HadRoom: true}
 	switch {
 	case err == nil:
@@ -220,7 +243,7 @@ func (c *Call) invokePlain(ctx context.Context, step Step) error {
 	return err
 }
 
-// receiveFailure notes that the handler receives the recorded failure of its step. It returns the error if the step has no policy.
+// receiveFailure notes that the handler receives the recorded failure of its step. It returns the error unless a policy has failed.
 func (c *Call) receiveFailure() error {
 	a, e := c.attempt, c.own.err
 	a.mu.Lock()
@@ -230,7 +253,7 @@ func (c *Call) receiveFailure() error {
 		return nil
 	}
 	a.failures.failedTries[c.step]++
-	if !c.lacksPolicy || e.description == nil {
+	if !c.lacksPolicy && !e.isCancellation || e.description == nil {
 		return nil
 	}
 	return e

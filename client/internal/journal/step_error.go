@@ -19,8 +19,9 @@ const tiesPerOrder = 4096
 
 // details is JournalFailure.details. All SDKs share Order, whose fraction places the error between two orders of the journal.
 type details struct {
-	Order float64              `json:"order"`
-	Go    *errcopy.Description `json:"go,omitempty"`
+	Order          float64              `json:"order"`
+	Go             *errcopy.Description `json:"go,omitempty"`
+	IsCancellation bool                 `json:"cancellation,omitempty"`
 }
 
 // stepError is what a step without a policy returns instead of its function's error. It answers errors.Is and errors.As from a
@@ -30,6 +31,8 @@ type stepError struct {
 	// The error comes after the outcome with this order, and tie orders those that share one, from 1.
 	order, tie uint32
 	failure    *carillonv1.JournalFailure
+	// isCancellation is set if the handler has cancelled the step, which may then have a policy.
+	isCancellation bool
 	// isGuess is set if the function was not called; see guesses.go.
 	isGuess bool
 	audience
@@ -117,7 +120,8 @@ func (e *stepError) seal() (*carillonv1.RecordJournalItem, error) {
 	if e.refusal != nil {
 		return nil, e.refusal
 	}
-	encoded, err := json.Marshal(details{Order: float64(e.order) + float64(e.tie)/tiesPerOrder, Go: e.description})
+	order := float64(e.order) + float64(e.tie)/tiesPerOrder
+	encoded, err := json.Marshal(details{Order: order, Go: e.description, IsCancellation: e.isCancellation})
 	e.isRecorded, e.failure.Details = true, encoded
 	return &carillonv1.RecordJournalItem{Name: e.name, HadRoom: true, Entry: &carillonv1.RecordJournalItem_Failure{Failure: e.failure}}, err
 }
@@ -144,5 +148,5 @@ func recordedError(entry *carillonv1.JournalEntry) *stepError {
 	}
 	order := uint32(d.Order)
 	tie := uint32((d.Order - float64(order)) * tiesPerOrder)
-	return &stepError{name: entry.Name, order: order, tie: tie, description: d.Go, isRecorded: true}
+	return &stepError{name: entry.Name, order: order, tie: tie, description: d.Go, isCancellation: d.IsCancellation, isRecorded: true}
 }

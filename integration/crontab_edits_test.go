@@ -1,8 +1,10 @@
 package integration
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,20 +30,108 @@ func (s *cronSite) pauseLine(command string) {
 	}
 }
 
-func TestCronKeepsAPauseThroughSpacingAndWarnsOfARealChange(t *testing.T) {
+func TestCronKeepsAPauseThroughEditsOfItsLine(t *testing.T) {
 	parallel(t)
 	s := startCronSite(t)
-	const warning = "a paused line was changed"
 	cron := s.host("crontab", "0 1 * * * echo a >&2\n")
 	s.pauseLine("echo a >&2")
-	for _, fields := range []string{"0  1 * * *", "0 1 31 2 *", "0 2 * * *"} {
-		s.edit(cron, "crontab", fields+" echo \ta>&2\n")
-		if jobs := s.cronJobs(); len(jobs) != 1 || jobs["echo \ta>&2"].GetPauseReason() != "repairs" || strings.Contains(cron.log.String(), warning) {
-			t.Fatalf("with %q: %v\n%s", fields, jobs, cron.log.String())
+	for _, line := range [][2]string{
+		{"0  1 * * *", "echo \ta>&2"}, {"0 1 31 2 *", "echo \ta>&2"}, {"0 2 * * *", "echo \ta>&2"},
+		{"0 2 * * *", "echo b"}, {"0 3 * * *", "echo c"},
+	} {
+		s.edit(cron, "crontab", line[0]+" "+line[1]+"\n")
+		if jobs := s.cronJobs(); len(jobs) != 1 || jobs[line[1]].GetPauseReason() != "repairs" {
+			t.Fatalf("with %q: %v\n%s", line, jobs, cron.log.String())
 		}
 	}
-	s.edit(cron, "crontab", "0 2 * * * echo b\n")
-	cron.prints(warning, "pause_reason=repairs")
+}
+
+// pausedLines describes the jobs that a user has paused, each as its command and the start of its reason.
+func (s *cronSite) pausedLines() string {
+	s.t.Helper()
+	var paused []string
+	for job, err := range s.api.ListJobs(s.t.Context(), &carillonv1.ListJobsRequest{}) {
+		if err == nil {
+			job, err = s.api.GetJob(s.t.Context(), &carillonv1.GetJobRequest{Id: job.GetId()})
+		}
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		if job.GetState() == carillonv1.JobState_JOB_STATE_PAUSED && job.GetPausedBy() != "carillon cron" {
+			command := strings.ReplaceAll(string(job.GetPayload()), s.out, "OUT")
+			paused = append(paused, fmt.Sprintf("%s: %.9s", command, job.GetPauseReason()))
+		}
+	}
+	slices.Sort(paused)
+	return strings.Join(paused, ", ")
+}
+
+func TestCronPausesOnlyTheNewLinesThatMayBeThePausedOne(t *testing.T) {
+	parallel(t)
+	for name, c := range map[string]struct{ before, after, want string }{
+		"every command is edited": {
+			"@daily echo a\n0 2 * * mon echo b\n@every 90s echo c", "@daily echo A\n0 2 * * mon echo B\n@every 90s echo C",
+			"echo A: repairs",
+		},
+		"another line is added": {"0 1 * * * echo a", "0 2 * * * echo b\n0 1 * * * echo A", "echo A: repairs"},
+		"the other edit is recognized": {
+			"0 1 * * * echo a\n0 2 * * * echo b", "0 3 * * * echo A\n0 2 * * * echo B", "echo A: repairs",
+		},
+		"the paused line is removed": {"0 1 * * * echo a\n0 2 * * * echo b", "0 2 * * * echo B", ""},
+		"two edited lines share the schedule": {
+			"0 1 * * * echo a\n0 1 * * * echo b\n0 2 * * * echo c", "0 1 * * * echo A\n0 1 * * * echo B\n0 2 * * * echo C",
+			"echo A: it may be, echo B: it may be",
+		},
+		"no schedule matches": {
+			"0 1 * * * echo a", "0 2 * * * echo A\n0 3 * * * echo b", "echo A: it may be, echo b: it may be",
+		},
+		"its command gets two new times": {
+			"0 1 * * * echo a", "0 2 * * * echo a\n0 3 * * * echo a", "echo a: it may be, echo a: it may be",
+		},
+		"it gets the command of another line": {
+			"0 1 * * * echo a\n0 2 * * * echo b", "0 1 * * * echo b\n0 2 * * * echo b", "echo b: repairs",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startCronSite(t)
+			cron := s.host("crontab", c.before+"\n")
+			s.pauseLine("echo a")
+			s.edit(cron, "crontab", c.after+"\n")
+			if got := s.pausedLines(); got != c.want {
+				t.Errorf("the paused lines are %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestCronPassesAPauseOnOnlyOnceWhileTheOldCommandIsRunning(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	const long = "touch OUT/started; until test -e OUT/go; do sleep 0.05; done"
+	cron := s.host("crontab", "0 1 * * * "+long+"\n")
+	running := s.startLine(long)
+	await(t, "the command has started", func() bool { _, err := os.Stat(filepath.Join(s.out, "started")); return err == nil })
+	s.pauseLine(long)
+	s.edit(cron, "crontab", "0 1 * * * echo fixed\n")
+	s.edit(cron, "crontab", "0 1 * * * echo fixed\n0 2 * * * echo added\n")
+	if got := s.pausedLines(); got != "echo fixed: repairs, "+long+": repairs" {
+		t.Errorf("the paused lines are %q", got)
+	}
+	s.save("go", "")
+	s.finished(running)
+}
+
+func TestCronKeepsAPauseThroughAnEditWhileItIsStopped(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	cron := s.host("crontab", "0 1 * * * echo a\n")
+	s.pauseLine("echo a")
+	cron.stopsCleanly()
+	s.host("crontab", "0 2 * * * echo b\n@reboot echo boot\n")
+	await(t, "the @reboot line has a job", func() bool { return s.cronJobs()["echo boot"] != nil })
+	if got := s.pausedLines(); got != "echo b: repairs" {
+		t.Errorf("the paused lines are %q", got)
+	}
 }
 
 func TestCronRunsTheFilesOfADirectoryIndependently(t *testing.T) {

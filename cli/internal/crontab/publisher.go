@@ -33,6 +33,8 @@ type publisher struct {
 	// retired has the paused jobs whose lines were removed. Deleting a job would stop its running command, which an edit does not do
 	// under cron, so each is deleted only when it has none.
 	retired []*carillonv1.Job
+	// retiredEarlier has the ids of the jobs that were retired when the last table was published. A later edit cannot be of their lines.
+	retiredEarlier map[string]bool
 	// postponed is the current table if it has to be published again.
 	postponed postponement
 	// created and updated count the changes that have not been logged. A conflict with another host spreads them over several tries.
@@ -99,7 +101,12 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 		if err := jobfiles.CompletePause(ctx, p.api, pause); err != nil {
 			return fmt.Errorf("pause job %s: %w", id, err)
 		}
+		p.log.Info("a line starts paused", "job", id, "pause_reason", pause.GetReason())
 		delete(p.pauses, id)
+	}
+	p.retiredEarlier = map[string]bool{}
+	for _, job := range p.retired {
+		p.retiredEarlier[job.GetId()] = true
 	}
 	removed := len(p.retired)
 	p.deleteRetired(ctx)

@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"context"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/client"
 )
 
 func TestImportingAnExportIntoItsOwnServerChangesNothing(t *testing.T) {
@@ -59,5 +61,21 @@ func TestImportNeverIgnoresTheTenantFlagSilently(t *testing.T) {
 	_, errs, code := s.run(`{"id":"b","tenant":"live"}`, "jobs", "import", "--tenant", "staging", "-")
 	if requireParts(t, errs, `tenant is "live", but --tenant is "staging"`); code != exit.Failed {
 		t.Errorf("JSON Lines: exit %d", code)
+	}
+}
+
+func TestARepeatedImportRecognizesJobsForAsLongAsTheManualSays(t *testing.T) {
+	s := startReal(t)
+	s.Work(client.WorkerConfig{Queues: []string{"default"}}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })
+	const file = `{"id": "named"}` + "\n{}\n" + `{"retention": "1m"}` + "\n" + `{"uniqueKey": "k"}`
+	for _, step := range []struct {
+		after   time.Duration
+		created string
+	}{{0, "4"}, {23 * time.Hour, "0"}, {47 * time.Hour, "2"}, {48 * time.Hour, "4"}} {
+		s.Advance(step.after)
+		if out := s.expect(file, "jobs import -", exit.OK); !regexp.MustCompile(`created +` + step.created).MatchString(out) {
+			t.Errorf("at %s, want %s created jobs:\n%s", s.Now(), step.created, out)
+		}
+		s.Advance(time.Second)
 	}
 }

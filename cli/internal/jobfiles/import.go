@@ -41,9 +41,11 @@ func ImportCommand() *cmd.Command {
 		Name: "import", Usage: "Create jobs in bulk from a JSON Lines file or an export", ArgsUsage: "FILE",
 		Description: "Each line is one job, in the JSON format of POST /v1/jobs. FILE may also be the YAML or JSON that 'carillon\n" +
 			"jobs export' writes. Use - as FILE to read standard input.\n\n" +
-			"The import is idempotent: running it again creates only the jobs that are still missing. A line is identified\n" +
-			"by its job ID or, if it has none, by the import's name, the line number and the line's text. Invalid lines are\n" +
-			"reported by number and skipped, and the exit code is then 1.",
+			"To continue an import that was interrupted, run it again: it creates only the jobs that the server does not\n" +
+			"have. The server forgets a one-shot job when its retention ends, by default 3 days after it has finished. An\n" +
+			"import that is repeated later runs that job again. For a file that you load regularly, use 'carillon apply'.\n\n" +
+			"A line is identified by its job ID or, if it has none, by the import's name, the line number and the line's\n" +
+			"text. Invalid lines are reported by number and skipped, and the exit code is then 1.",
 		Examples: `# Import a file with lines such as {"id": "welcome-17", "schedule": {"delay": "60s"}}
 			carillon jobs import jobs.jsonl`,
 		Flags: []flags.Flag{

@@ -90,6 +90,7 @@ type Job struct {
 	// a workflow or has durable steps, instead of waiting for it to finish.
 	SupersedeRetries bool
 	// StartPaused creates the job in the paused state, so that nothing runs until it is resumed.
+	// It cannot be combined with UniqueKey or DebounceKey.
 	StartPaused bool
 	// CreateBefore is a deadline for the create, on the server's clock; see
 	// [WithCreateBefore]. The zero time means none.

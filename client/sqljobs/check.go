@@ -71,6 +71,8 @@ func checkCombinations(job *carillonv1.JobSpec) error {
 		return errors.New("unique_key and debounce_key are only for one-shot jobs without an id or tag_id")
 	case job.SequenceKey != "" && (isKeyed || job.TagId || isRecurring):
 		return errors.New("sequence_key is only for one-shot jobs without unique_key, debounce_key or tag_id")
+	case isKeyed && job.StartPaused:
+		return errors.New("start_paused cannot be combined with unique_key or debounce_key")
 	case job.DebounceMaxWait != nil && job.DebounceKey == "":
 		return errors.New("debounce_max_wait needs a debounce_key")
 	case job.SequenceOnFailure != 0 && job.SequenceKey == "":

@@ -2,14 +2,14 @@ import re
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from support import ROOT
+from support import HANG, ROOT
 
 from carillon import BatchError, CarillonError, Retry
 from carillon.options import revision_needed
 
 SOON = datetime.now(timezone.utc) + timedelta(days=1)
-WITHOUT_OPTION = {"payloadText", "payloadJson", "payloadRef", "startPaused"}
-"""A task's payload is always its arguments, and startPaused is for importing jobs."""
+WITHOUT_OPTION = {"payloadText", "payloadJson", "payloadRef"}
+"""A task's payload is always its arguments."""
 
 
 def proto_fields(message, path=()):
@@ -36,7 +36,7 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
     app.workflow(app.step("a", at_most_once=True), at_most_once=True).enqueue()
     app.job("a", tenant="default", labels={"a": "b"}, start_deadline=60, retention=3600, unique_key="k", **attempts).enqueue()
     app.job("a", delay=5, debounce_key="k", debounce_max_wait=60, supersede_retries=True).enqueue()
-    app.job("a", sequence_key="k", sequence_on_failure="continue", cleanup_timeout=60).enqueue()
+    app.job("a", sequence_key="k", sequence_on_failure="continue", cleanup_timeout=60, start_paused=True).enqueue()
     assert app.job("a", at=SOON, fairness_key="k", tag_id=True, catch_up="all", catch_up_window=600).enqueue().id.startswith("{")
     first = app.step("a", payload=1, **attempts)
     app.workflow(first, app.step("b", for_each=first, parallelism=2), app.step("c", payload_from=first, when="always")).enqueue()
@@ -88,3 +88,19 @@ def test_an_option_of_the_other_kind_of_schedule_is_refused(app, recurrence):
 def test_a_queue_with_exact_key_limits_tags_the_ids_that_the_sdk_generates(app, queue):
     app.client.call("QueueService/CreateQueue", {"queue": {"name": queue, "exactKeyLimits": True}})
     assert app.job("a", queue=queue, fairness_key="k").enqueue().id.startswith("{k}")
+
+
+def test_a_job_that_starts_paused_runs_when_it_is_resumed(app, work, queue):
+    task = app.task(start_paused=True)(lambda: 1)
+    paused = task.enqueue()
+    task.job().schedule(queue, every=3600)
+    work(app)
+    assert task.options(start_paused=False).enqueue().result(HANG) == 1
+    for id in (paused.id, queue):
+        assert app.client.call("JobService/GetJob", {"id": id})["job"]["state"] == "JOB_STATE_PAUSED"
+        app.client.call("JobService/ResumeJob", {"id": id})
+    task.job().schedule(queue, every=3600)
+    assert app.client.call("JobService/GetJob", {"id": queue})["job"]["state"] == "JOB_STATE_ACTIVE"
+    assert paused.result(HANG) == 1
+    with pytest.raises(TypeError, match="start_paused must be True or False"):
+        app.job("a", start_paused="no")

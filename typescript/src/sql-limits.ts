@@ -63,6 +63,7 @@ function checkCombinations(spec: JobSpec): void {
   refuseIf(keys.length > 1, `${keys.join(" and ")}: want only one of them`);
   refuseIf(isRecurring && keys.length > 0 && !spec.tagId, `${keys[0]}: want a one-shot job`);
   refuseIf(spec.id && (spec.uniqueKey || spec.debounceKey), `${keys[0]}: want a job without an id`);
+  refuseIf(spec.startPaused && (spec.uniqueKey || spec.debounceKey), "startPaused: want a job without a uniqueKey or debounceKey");
   refuseIf(spec.debounceMaxWait && !spec.debounceKey, "debounceMaxWait: want a debounceKey too");
   refuseIf(spec.sequenceOnFailure && !spec.sequenceKey, "sequenceOnFailure: want a sequenceKey too");
   refuseIf(spec.tagId && !spec.fairnessKey, "tagId: want a fairnessKey too");

@@ -44,7 +44,11 @@ _NEEDS = {
     "run_timeout": "steps",
     "parallelism": "for_each",
 }
-_EXCLUSIVE = (("unique_key", "debounce_key", "sequence_key", "tag_id"), ("unique_key", "debounce_key", "id"))
+_EXCLUSIVE = (
+    ("unique_key", "debounce_key", "sequence_key", "tag_id"),
+    ("unique_key", "debounce_key", "id"),
+    ("unique_key", "debounce_key", "start_paused"),
+)
 
 
 def check_max_payload(limit: object) -> None:

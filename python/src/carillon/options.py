@@ -48,6 +48,11 @@ class Options(TypedDict, total=False):
     """From this time on the server's clock, a repeated enqueue still returns its job, but none is created. Not for the outbox."""
     delay: Duration | None
     at: datetime | None
+    start_paused: bool | None
+    """Create the job paused, so that it runs only after `carillon jobs resume`. It does not pause a job that already exists.
+
+    It cannot be combined with unique_key or debounce_key.
+    """
     priority: int | None
     """From 0 to 9, where 9 is the highest."""
     retry: Retry | None
@@ -157,7 +162,8 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
         if given.get(name) == "":
             raise ValueError(f"{name} is empty; pass None to leave it unset")
     given.pop("idempotency_key", None)
-    omit_default_at_most_once(given)
+    omit_false(given, "at_most_once")
+    omit_false(given, "start_paused")
     if "create_before" in given:
         timestamp("create_before", given.pop("create_before"))
     if "at" in given and "delay" in given:
@@ -180,13 +186,13 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
     return {**to_message(given), "payload": to_base64(payload), "contentType": "application/json"}
 
 
-def omit_default_at_most_once(given: dict[str, Any]) -> None:
-    """Keeps at_most_once=False from requiring a server that knows the option."""
-    value = given.pop("at_most_once", False)
+def omit_false(given: dict[str, Any], name: str) -> None:
+    """Keeps an option that is False from requiring a server that knows it."""
+    value = given.pop(name, False)
     if not isinstance(value, bool):
-        raise TypeError(f"at_most_once must be True or False, not {value!r}")
+        raise TypeError(f"{name} must be True or False, not {value!r}")
     if value:
-        given["at_most_once"] = True
+        given[name] = True
 
 
 def _retry_policy(retry: Retry) -> Message:
@@ -253,6 +259,7 @@ def _take_every(given: dict[str, Any]) -> Message:
 _REVISIONS = {
     _camel_case(name): (revision, name)
     for revision, names in (
+        (6, ("start_paused",)),
         (5, ("cleanup_timeout", "at_most_once")),
         (4, ("run_timeout",)),
         (3, ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps", "supersede_retries", "strict_max_elapsed")),
@@ -267,7 +274,7 @@ def revision_needed(spec: Message) -> tuple[int, str]:
     fields = {*spec, *spec.get("retry", ()), *spec.get("schedule", {}).get("cron", ())}
     needed = next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))
     if any(step.get("atMostOnce") for step in spec.get("steps", ()) if isinstance(step, dict)):
-        return _REVISIONS["atMostOnce"]
+        return max(needed, _REVISIONS["atMostOnce"])
     if any(step.get("when") == "STEP_CONDITION_CLEANUP" for step in spec.get("steps", ()) if isinstance(step, dict)):
         return max(needed, (4, 'when="cleanup"'))
     return needed

@@ -8,7 +8,7 @@ from typing import Any, Literal, TypedDict
 
 from . import _values
 from ._wire import HANDLER_HEADER, Duration, Message, to_base64
-from .options import Options, Retry, enum_value, omit_default_at_most_once, reject_unknown, to_message
+from .options import Options, Retry, enum_value, omit_false, reject_unknown, to_message
 
 Condition = Literal["succeeded", "failed", "always", "cleanup"]
 
@@ -53,7 +53,7 @@ def make_step(name: str, kind: str | None, defaults: Options, options: StepOptio
     reject_unknown(options, StepOptions)
     merged: dict[str, Any] = {**defaults, **options}
     given = {key: value for key, value in merged.items() if key in StepOptions.__annotations__ and value is not None}
-    omit_default_at_most_once(given)
+    omit_false(given, "at_most_once")
     if "headers" in given:
         given["headers"] = {**(defaults.get("headers") or {}), **given["headers"]}
     if kind is not None:

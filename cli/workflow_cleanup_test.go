@@ -65,3 +65,21 @@ $`
 	}
 	s.prints("", "executions cancel --skip-cleanup "+run, exit.OK, "cancelled", "cleanup step unlock did not finish")
 }
+
+func TestAProgramGetsNoPartOfATruncatedItem(t *testing.T) {
+	const steps = "steps: [{name: large}, {name: read, after: [large]}]"
+	const script = `if [ $CARILLON_STEP = large ]; then yes | head -c 300000; else cat "$CARILLON_ITEMS_FILE"; fi`
+	s := startReal(t)
+	s.prints(steps, "jobs create --id report --steps-file -", exit.OK)
+	ctx, stop := context.WithCancel(t.Context())
+	var working sync.WaitGroup
+	defer working.Wait()
+	defer stop()
+	working.Go(func() {
+		args := []string{"carillon", "work", "--addr", s.Addr, "--queue", "default", "--items", "read=large", "--", "sh", "-c", script}
+		Run(ctx, args, strings.NewReader(""), io.Discard, t.Output())
+	})
+	s.AwaitWorker("default")
+	s.Advance(time.Second)
+	s.expect("", "jobs wait report --raw", exit.OK, `"succeeded":true,"result":null,"resultError":"`, "the result was truncated")
+}

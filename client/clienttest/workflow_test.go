@@ -123,3 +123,27 @@ func TestTheFakeRefusesSequencesAndWorkflows(t *testing.T) {
 		}
 	}
 }
+
+func TestATruncatedItemFailsWhereItIsRead(t *testing.T) {
+	srv := clienttest.Start(t)
+	srv.Work(client.WorkerConfig{Queues: []string{"default"}}, client.Mux(map[string]client.Handler{
+		"list": func(context.Context, *client.Execution) ([]byte, error) { return []byte("2"), nil },
+		"each": func(_ context.Context, e *client.Execution) ([]byte, error) {
+			return []byte(strings.Repeat("x", []int{client.MaxResult + 1, 3}[*e.Item])), nil
+		},
+		"read": func(ctx context.Context, e *client.Execution) (seen []byte, _ error) {
+			for item, err := range e.Items(ctx, "each") {
+				seen = fmt.Appendf(seen, "%d bytes, truncated: %t; ", len(item.Result), errors.Is(err, client.ErrResultTruncated))
+			}
+			return seen, nil
+		},
+	}))
+	receipt := createKind(t, srv, client.Kind[int, struct{}]{Name: "report"}, 0, client.Job{Steps: []client.Step{
+		{Name: "list"}, {Name: "each", After: []string{"list"}, ForEach: "list"}, {Name: "read", After: []string{"each"}},
+	}})
+	srv.Advance(time.Second)
+	run, err := srv.Client().WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: receipt.ID})
+	if want := "0 bytes, truncated: true; 3 bytes, truncated: false; "; err != nil || string(run.GetResult()) != want {
+		t.Errorf("the last step saw %q, %v; want %q", run.GetResult(), err, want)
+	}
+}

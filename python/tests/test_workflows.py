@@ -192,6 +192,28 @@ def test_a_step_reads_the_error_and_the_items_of_its_ancestor(app, work):
     assert next(job.workflow_run().executions("alert")).result() == ["double", True, [1]]
 
 
+def test_a_truncated_item_fails_where_it_is_read(app, work):
+    @app.task
+    def sizes() -> list[int]:
+        return [300_000, 3]
+
+    @app.task
+    def fill(size: int) -> str:
+        return "x" * size
+
+    @app.task
+    def read() -> str:
+        large, small = carillon.current().items("fill")
+        with pytest.raises(carillon.ResultTruncated, match=r"fill\[0\]"):
+            large.result()
+        return small.result()
+
+    each = fill.step(for_each="sizes")
+    job = app.workflow(sizes.step(), each, read.step(after=each)).enqueue()
+    work(app)
+    assert job.result(HANG) == "xxx"
+
+
 def test_a_cancelled_run_cleans_up_until_that_is_skipped(app, work, queue):
     @app.task
     def why() -> str | None:

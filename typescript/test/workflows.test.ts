@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Code, Kind, NonRetryable, route } from "@carillon-scheduler/client";
+import { Code, Kind, NonRetryable, ResultTruncated, route } from "@carillon-scheduler/client";
 import { durationFromMs, isolate } from "@carillon-scheduler/client/node";
 import { ExecutionState, StepCondition, StepState } from "@carillon-scheduler/client/v1";
 import readItems from "./items-handler.js";
@@ -112,3 +112,26 @@ for (const [mode, count] of [["worker", 101], ["process", 3], ["thread", 3]] as 
     assert.deepEqual(JSON.parse(Buffer.from(executions[0]!.result).toString()), ["each", true, true, items]);
   });
 }
+
+test("a truncated item fails where it is read", async (t) => {
+  const sizes = new Kind<void, number[]>("sizes");
+  const fill = new Kind<number, string>("fill");
+  const read = new Kind<void, number>("read").handle(async (_, e) => {
+    let length = 0;
+    for await (const item of e.items<number, string>("fill")) {
+      if (item.index === 0) {
+        assert.throws(() => item.resultBytes, ResultTruncated);
+        assert.throws(() => item.result(), NonRetryable);
+      } else {
+        length += item.result().length;
+      }
+    }
+    return length;
+  });
+  const handlers = [sizes.handle(() => [300_000, 3]), fill.handle((n) => "x".repeat(n)), read];
+  t.after(server.work({ queues: ["large"], logger: quiet }, route(...handlers)));
+  const steps = [{ name: "sizes" }, { name: "fill", after: ["sizes"], forEach: "sizes" }, { name: "read", after: ["fill"] }];
+  const job = await new Kind<void, number>("large", { queue: "large", steps, retry: { maxAttempts: 1 } }).enqueue(client);
+  await server.advance(1);
+  assert.equal(await job.result(), 3);
+});

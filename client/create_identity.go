@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/carillon-scheduler/carillon/client/internal/ownkey"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -62,16 +62,16 @@ func refuseOwnKey(ctx context.Context, receipt *carillonv1.JobReceipt) error {
 	if receipt.GetOutcome() != carillonv1.CreateOutcome_CREATE_OUTCOME_EXISTS {
 		return nil
 	}
-	tenant, jobID := os.Getenv("CARILLON_TENANT"), os.Getenv("CARILLON_JOB_ID") // in a program that `carillon work` runs
-	if scope, ok := ctx.Value(scopeKey{}).(handlerScope); ok {
-		tenant, jobID = scope.execution.Tenant, scope.execution.jobID
-	}
-	if receipt.GetTenant() != tenant || receipt.GetId() != jobID {
+	own := ownkey.Running(ctx)
+	if receipt.GetTenant() != own.Tenant || receipt.GetId() != own.ID {
 		return nil
 	}
-	return notSent(connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
-		"no job was created, because the running job %q has this unique key itself; to run it again later, snooze it: "+
-			"return client.SnoozeFor from a handler, or exit with code 75 from a program", jobID)))
+	return notSent(connect.NewError(connect.CodeFailedPrecondition, own.Refusal()))
+}
+
+// RunningJob implements ownkey.Scope.
+func (s handlerScope) RunningJob() ownkey.Job {
+	return ownkey.Job{Tenant: s.execution.Tenant, Queue: s.execution.queue, ID: s.execution.jobID}
 }
 
 // newItemKey returns a key for an item of BatchCreateJobs. The key is stored in the caller's

@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
+	"github.com/carillon-scheduler/carillon/client/internal/ownkey"
 )
 
 // One INSERT, and one batch of the relay, has at most this many rows and bytes of JSON.
@@ -32,6 +33,8 @@ const (
 //
 // A job that exceeds the server's limits, or whose options or steps contradict each other, fails with [client.ErrInvalid] and leaves
 // tx usable; see also [Jobs.WithMaxPayloadBytes]. The relay parks a row that the server refuses for another reason.
+//
+// A job with the unique key of the handler that ctx belongs to fails with [client.ErrFailedPrecondition], because it would be dropped.
 func (j *Jobs) Enqueue(ctx context.Context, tx Execer, job client.Job) error {
 	return j.enqueue(ctx, tx, "", []client.Job{job})
 }
@@ -58,9 +61,9 @@ func (j *Jobs) enqueue(ctx context.Context, tx Execer, sequenceKey string, jobs 
 	for i, job := range jobs {
 		var err error
 		if texts[i], err = j.encodeJob(ctx, job, sequenceKey); err != nil && len(jobs) == 1 {
-			return fmt.Errorf("enqueue: %w: %w", client.ErrInvalid, err)
+			return fmt.Errorf("enqueue: %w", err)
 		} else if err != nil {
-			return fmt.Errorf("enqueue jobs[%d]: %w: %w", i, client.ErrInvalid, err)
+			return fmt.Errorf("enqueue jobs[%d]: %w", i, err)
 		}
 	}
 	if !isTransaction(tx) {
@@ -124,21 +127,32 @@ func isTransaction(tx Execer) bool {
 // encodeJob checks a job and returns the value of its job column.
 func (j *Jobs) encodeJob(ctx context.Context, job client.Job, sequenceKey string) (string, error) {
 	spec := jobtrace.With(ctx, job.Spec())
-	if !job.CreateBefore.IsZero() {
-		return "", errors.New("create_before cannot be used, because the relay sets it")
+	if err := j.checkRow(job, spec, sequenceKey); err != nil {
+		return "", fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
-	if err := cmp.Or(checkJob(spec, j.maxPayload), checkIdempotencyKey(job.IdempotencyKey)); err != nil {
-		return "", err
-	}
-	if sequenceKey != "" && job.SequenceKey != "" && sequenceKey != job.SequenceKey {
-		return "", errors.New("the job's sequence_key differs from the key of EnqueueInSequence; " +
-			"use Enqueue, which orders rows by the job's key")
+	if own := ownkey.Running(ctx); own.Holds(spec) {
+		return "", fmt.Errorf("%w: %w", client.ErrFailedPrecondition, own.Refusal())
 	}
 	text, err := protojson.Marshal(spec)
-	if err != nil {
-		return "", err
+	if err = cmp.Or(err, checkSize("job", len(text), maxBatchBytes)); err != nil {
+		return "", fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
-	return string(text), checkSize("job", len(text), maxBatchBytes)
+	return string(text), nil
+}
+
+// checkRow checks a job, whose definition is spec, together with the keys of its row.
+func (j *Jobs) checkRow(job client.Job, spec *client.JobSpec, sequenceKey string) error {
+	if !job.CreateBefore.IsZero() {
+		return errors.New("create_before cannot be used, because the relay sets it")
+	}
+	if err := cmp.Or(checkJob(spec, j.maxPayload), checkIdempotencyKey(job.IdempotencyKey)); err != nil {
+		return err
+	}
+	if sequenceKey != "" && job.SequenceKey != "" && sequenceKey != job.SequenceKey {
+		return errors.New("the job's sequence_key differs from the key of EnqueueInSequence; " +
+			"use Enqueue, which orders rows by the job's key")
+	}
+	return nil
 }
 
 func nullIfEmpty(s string) sql.NullString { return sql.NullString{String: s, Valid: s != ""} }

@@ -179,6 +179,27 @@ def test_the_handle_of_a_job_in_the_outbox_finds_that_job(project, app, monkeypa
     assert {handle.id for handle in handles} == {job["id"] for job in jobs_in(app.client, key)}
 
 
+def test_a_task_cannot_enqueue_itself_under_its_own_unique_key_in_a_transaction(project):
+    job = carillon.django.job(tasks.poll, [project.queue], queue=project.queue, unique_key="inbox").enqueue()
+    project.work()
+    result = finished(tasks.poll.get_result(job.id))
+    assert result.status == "FAILED" and "raise carillon.Snooze" in result.errors[0].traceback
+    assert not project.database.query("SELECT id FROM carillon_outbox")
+
+
+def test_a_result_follows_the_replacement_of_a_debounced_job(project):
+    def enqueue(version):
+        return carillon.django.job(tasks.echo, [version], queue=project.queue, debounce_key="index").enqueue()
+
+    first = enqueue(1)
+    eventually(lambda: enqueue(2).id != first.id)  # Until a job is due, it is replaced in place.
+    result = tasks.echo.get_result(first.id)
+    assert first.state() == "cancelled" and result.status == "READY"
+    project.work()
+    assert finished(result).return_value == [2, [], {}]
+    assert (result.id, result.errors) == (first.id, [])
+
+
 def test_what_cannot_be_rolled_back_is_refused_in_a_transaction(project, app):
     job = carillon.django.job(tasks.echo, [1], queue=project.queue)
     with transaction.atomic():

@@ -350,3 +350,23 @@ def test_a_payload_above_the_default_limit_is_refused_unless_the_limit_is_raised
     for limit in (0, (1 << 20) + 1, "1"):
         with pytest.raises(ValueError, match="max_payload_bytes must be"):
             outbox.enqueue(connection, largest, max_payload_bytes=limit)
+
+
+@pytest.mark.parametrize("database", ["sqlite"], indirect=True)
+@pytest.mark.parametrize("key", ["poll", "a key that is hashed: é"])
+def test_a_task_cannot_enqueue_itself_under_its_own_unique_key(database, app, work, key):
+    @app.task(name="poll", unique_key=key)
+    def poll() -> str:
+        with closing(database.connect()) as own:
+            for other in ({"unique_key": "other"}, {"unique_key": None, "debounce_key": key}, {"queue": "other"}, {"tenant": "other"}):
+                outbox.enqueue(own, poll.options(**other).job())
+            with pytest.raises(carillon.CarillonError) as refusal:
+                outbox.enqueue(own, poll.options(delay=60).job())
+        with pytest.raises(carillon.CarillonError) as direct:
+            poll.enqueue()
+        assert str(refusal.value) == str(direct.value)
+        return refusal.value.code
+
+    job = poll.enqueue()
+    work(app)
+    assert job.result(HANG) == "failed_precondition"

@@ -11,7 +11,7 @@ from datetime import datetime
 from ._connection import Connection, backoff, mark_ambiguous
 from ._sequences import SequenceId, failed_sequences, send_in_order, to_retry
 from ._tracing import with_trace
-from ._wire import Message, batches, new_job_id, new_key, timestamp
+from ._wire import Message, batches, new_job_id, new_key, timestamp, unique_id_prefix
 from .errors import CarillonError
 from .execution import running
 from .options import revision_needed
@@ -39,13 +39,31 @@ def with_identity(error: CarillonError, request: Message) -> CarillonError:
 
 def own_key_error(receipt: Message) -> CarillonError | None:
     """Returns an error if a create did nothing because the caller's own job has the unique key. No job would run after that one."""
-    if receipt.get("outcome") != "CREATE_OUTCOME_EXISTS":
-        return None
-    execution = running.get(None)  # The variables are those of a program that `carillon work` runs.
-    own = (execution.tenant, execution.job_id) if execution else (os.getenv("CARILLON_TENANT"), os.getenv("CARILLON_JOB_ID"))
-    if own != (receipt["tenant"], receipt["id"]):
-        return None
-    problem = f"no job was created, because the running job {receipt['id']} has this unique key itself"
+    tenant, _, id = _running_job()
+    is_own = receipt.get("outcome") == "CREATE_OUTCOME_EXISTS" and (receipt["tenant"], receipt["id"]) == (tenant, id)
+    return _own_key_refusal(id) if is_own else None
+
+
+def refuse_own_key(spec: Message) -> None:
+    """Raises the same error without a receipt. A job's id is derived from its unique key and the queue in which it was created.
+
+    A dead letter that was requeued to another queue keeps its id, but no longer holds the key in the first one.
+    """
+    tenant, queue, id = _running_job()
+    is_same_queue = (spec.get("tenant") or "default", spec.get("queue") or "default") == (tenant, queue)
+    if (key := spec.get("uniqueKey")) and is_same_queue and id.startswith(unique_id_prefix(queue, key)):
+        raise _own_key_refusal(id)
+
+
+def _running_job() -> tuple[str, str, str]:
+    """Returns the tenant, queue and id of the caller's job. The variables are those of a program that `carillon work` runs."""
+    if execution := running.get(None):
+        return execution.tenant, execution.queue, execution.job_id
+    return os.getenv("CARILLON_TENANT", ""), os.getenv("CARILLON_QUEUE", ""), os.getenv("CARILLON_JOB_ID", "")
+
+
+def _own_key_refusal(id: str) -> CarillonError:
+    problem = f"no job was created, because the running job {id} has this unique key itself"
     return CarillonError("failed_precondition", f"{problem}; to run it again later, raise carillon.Snooze", not_applied=True)
 
 

@@ -115,9 +115,20 @@ def new_job_id() -> str:
 def tag_of(key: str) -> str:
     """Returns the tag with which the server begins the ids of a sequence key or a fairness key."""
     if not re.fullmatch("[A-Za-z0-9._:@+-]{1,32}", key):
-        digest = hashlib.sha256(b"".join(len(part).to_bytes(8, "big") + part for part in (b"carillon/job-tag/1", key.encode()))).digest()
-        key = "".join(_base62(int.from_bytes(half, "big"), 8)[::-1] for half in (digest[:8], digest[8:16]))
+        key = _derive("job-tag", key)
     return "{" + key + "}"
+
+
+def unique_id_prefix(queue: str, key: str) -> str:
+    """Returns how the server begins the ids of the jobs that are created in a queue with a unique key."""
+    return tag_of(key) + _derive("job-key-scope", queue, key, "")[:12] + "-"
+
+
+def _derive(domain: str, *parts: str) -> str:
+    """Is Derive of the server's package idhash."""
+    encoded = [part.encode() for part in (f"carillon/{domain}/1", *parts)]
+    digest = hashlib.sha256(b"".join(len(part).to_bytes(8, "big") + part for part in encoded)).digest()
+    return "".join(_base62(int.from_bytes(half, "big"), 8)[::-1] for half in (digest[:8], digest[8:16]))
 
 
 def _base62(number: int, width: int) -> str:

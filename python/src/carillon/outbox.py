@@ -12,6 +12,7 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar, cast
 
+from ._creates import refuse_own_key
 from ._databases import for_async, for_blocking, step_writes
 from ._databases.base import Adapter, AsyncAdapter
 from ._databases.bridge import run_inline
@@ -43,6 +44,8 @@ def enqueue(connection: object, job: Job[Any], *, sequence_key: str | None = Non
 
     A job that exceeds the server's limits, or whose options or steps contradict each other, raises ValueError. If the server's
     --max-payload-bytes is not the default of 256 KiB, pass it as max_payload_bytes.
+
+    A job with the unique key of the running job would be dropped, so it raises CarillonError, as a direct enqueue does.
     """
     run_inline(_insert(for_blocking(connection, joins=True), _row(job, sequence_key, max_payload_bytes)))
 
@@ -113,6 +116,7 @@ def _row(job: Job[Any], sequence_key: str | None, max_payload_bytes: int | None)
     if job.create_before is not None:
         raise ValueError("create_before cannot be used, because the relay sets it")
     check_job(spec := with_trace(job.spec), max_payload_bytes)
+    refuse_own_key(spec)
     if len(text := json.dumps(spec)) > _MAX_JOB_BYTES:
         raise ValueError(f"the job has {len(text)} bytes of JSON, and the limit is 4 MiB")
     if job.idempotency_key is not None and not re.fullmatch("[ -~]{1,128}", job.idempotency_key):

@@ -63,6 +63,12 @@ def pay(context, name):
 
 
 @task
+def poll(queue):
+    with transaction.atomic():
+        carillon.django.job(poll, [queue], queue=queue, unique_key="inbox", delay=60).enqueue()
+
+
+@task
 def count_down(number):
     if number:
         count_down.enqueue(number - 1)

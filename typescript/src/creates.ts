@@ -1,10 +1,17 @@
 /** Makes the outcome of a create say what its caller needs to know. */
 import { create, isMessage, type Message } from "@bufbuild/protobuf";
-import { CarillonError, Code } from "./errors.js";
+import { CarillonError, Code, itemIdentities, type JobIdentity } from "./errors.js";
 import { ItemErrorSchema } from "./gen/carillon/v1/errors_pb.js";
 import { CreateOutcome, type JobReceipt } from "./gen/carillon/v1/job_pb.js";
-import { BatchCreateJobsResponseSchema, CreateJobRequestSchema, CreateJobResponseSchema } from "./gen/carillon/v1/job_service_pb.js";
-import { currentHandlerScope } from "./result-waits.js";
+import {
+  BatchCreateJobsRequestSchema,
+  BatchCreateJobsResponseSchema,
+  CreateJobRequestSchema,
+  CreateJobResponseSchema,
+  type BatchCreateJobsRequest,
+  type CreateJobRequest,
+} from "./gen/carillon/v1/job_service_pb.js";
+import { currentHandlerScope, type HandlerScope } from "./result-waits.js";
 
 /** The codes with which a server declines a create. */
 const refusals = new Set([
@@ -16,17 +23,49 @@ const refusals = new Set([
   Code.PermissionDenied,
 ]);
 
-/** If a create may have been applied despite its error, adds the id and the key that find its job. Other requests are ignored. */
+/** If a create or a batch may have been applied despite its error, adds what finds its jobs. Other requests are ignored. */
 export function addIdentity(error: CarillonError, request: Message | undefined): void {
-  // With a retry hint, an earlier try has cleared notApplied.
-  const isRefused = refusals.has(error.code) && error.retryAfterMs === undefined;
-  if (error.notApplied || isRefused || !isMessage(request, CreateJobRequestSchema)) {
+  if (isMessage(request, CreateJobRequestSchema) && isAmbiguous(error)) {
+    Object.assign(error, identityOf(request), { message: error.message + repeatAdvice(request) });
+  } else if (hasItemKeys(request) && !error.notApplied) {
+    // Even a refusal may follow the earlier parts of a batch that was split.
+    const advice = "; jobs may have been created, so repeat the batch only with the ids and keys in the error's identities";
+    Object.assign(error, { identities: request.items.map(identityOf), message: error.message + (isAmbiguous(error) ? advice : "") });
+  }
+}
+
+/** Does the same for the items of a batch that have failed by themselves. */
+export function addItemIdentities(response: Message, request: Message): void {
+  if (!hasItemKeys(request) || !isMessage(response, BatchCreateJobsResponseSchema)) {
     return;
   }
-  const { idempotencyKey, job } = request;
+  for (const [i, item] of request.items.entries()) {
+    const result = response.results[i]?.result;
+    if (result?.case === "error" && isAmbiguous(CarillonError.fromItem(result.value))) {
+      result.value.message += repeatAdvice(item);
+      itemIdentities.set(result.value, identityOf(item));
+    }
+  }
+}
+
+/** A batch with a request id gets no keys, and can be repeated as it is. */
+function hasItemKeys(request: Message | undefined): request is BatchCreateJobsRequest {
+  return isMessage(request, BatchCreateJobsRequestSchema) && !request.requestId;
+}
+
+function isAmbiguous(error: CarillonError): boolean {
+  // With a retry hint, an earlier try has cleared notApplied.
+  const isRefused = refusals.has(error.code) && error.retryAfterMs === undefined;
+  return !error.notApplied && !isRefused;
+}
+
+function identityOf({ idempotencyKey, job }: CreateJobRequest): JobIdentity {
+  return { idempotencyKey, jobId: job?.id || undefined };
+}
+
+function repeatAdvice({ idempotencyKey, job }: CreateJobRequest): string {
   const identity = `${job?.id ? `the id "${job.id}" and ` : ""}the idempotency key "${idempotencyKey}"`;
-  const message = `${error.message}; the job may have been created, so repeat the create only with ${identity}`;
-  Object.assign(error, { message, idempotencyKey, jobId: job?.id || undefined });
+  return `; the job may have been created, so repeat the create only with ${identity}`;
 }
 
 /**
@@ -35,11 +74,11 @@ export function addIdentity(error: CarillonError, request: Message | undefined):
  */
 export function refuseOwnKey(response: Message): void {
   if (isMessage(response, CreateJobResponseSchema) && isOwnJob(response)) {
-    throw new CarillonError(ownKeyMessage(response.id), Code.FailedPrecondition, { notApplied: true, answered: true });
+    throw ownKeyError(response.id, true);
   }
   for (const item of isMessage(response, BatchCreateJobsResponseSchema) ? response.results : []) {
     if (item.result.case === "receipt" && isOwnJob(item.result.value)) {
-      const message = ownKeyMessage(item.result.value.id);
+      const { message } = ownKeyError(item.result.value.id, true);
       item.result = { case: "error", value: create(ItemErrorSchema, { code: "failed_precondition", message }) };
     }
   }
@@ -49,11 +88,17 @@ function isOwnJob({ outcome, tenant, id }: Pick<JobReceipt, "outcome" | "tenant"
   if (outcome !== CreateOutcome.EXISTS) {
     return false;
   }
-  const variables = globalThis.process?.env; // They are set in a program that `carillon work` runs.
-  const own = currentHandlerScope()?.job ?? { tenant: variables?.CARILLON_TENANT, jobId: variables?.CARILLON_JOB_ID };
+  const own = runningJob();
   return tenant === own.tenant && id === own.jobId;
 }
 
-function ownKeyMessage(id: string): string {
-  return `no job was created, because the running job ${id} has this unique key itself; to run it again later, throw a Snooze`;
+/** Returns the caller's job. The variables are set in a program that `carillon work` runs. */
+export function runningJob(): Partial<HandlerScope["job"]> {
+  const env = globalThis.process?.env;
+  return currentHandlerScope()?.job ?? { tenant: env?.CARILLON_TENANT, queue: env?.CARILLON_QUEUE, jobId: env?.CARILLON_JOB_ID };
+}
+
+export function ownKeyError(id: string, answered: boolean): CarillonError {
+  const message = `no job was created, because the running job ${id} has this unique key itself; to run it again later, throw a Snooze`;
+  return new CarillonError(message, Code.FailedPrecondition, { notApplied: true, answered });
 }

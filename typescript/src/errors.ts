@@ -18,6 +18,13 @@ export interface Violation {
   description: string;
 }
 
+/** What makes a create safe to repeat: give the job this id, and the request this key. */
+export interface JobIdentity {
+  /** Unset if the server was to derive the id. */
+  readonly jobId?: string;
+  readonly idempotencyKey: string;
+}
+
 interface Details {
   violations?: Violation[];
   fields?: string[];
@@ -37,6 +44,8 @@ const trustAdvice = "; pass the cluster's CA certificate to connect as tls.ca (t
 
 /** The errors of batch items that an earlier try of the same call may have applied. */
 export const ambiguousItems = new WeakSet<ItemError>();
+/** What finds the jobs of the items whose outcome is unknown. */
+export const itemIdentities = new WeakMap<ItemError, JobIdentity>();
 
 /** How a call, or an item of a batch, failed. docs/reference/api.md has the table of codes. */
 export class CarillonError extends Error {
@@ -59,6 +68,8 @@ export class CarillonError extends Error {
   declare readonly jobId?: string;
   /** Is set if the outcome of a create is unknown. Repeating it with this key, and with `jobId` as its id, creates no second job. */
   declare readonly idempotencyKey?: string;
+  /** The id and the key of each item, in order, if a batch of creates without a `requestId` may have been applied. */
+  declare readonly identities?: readonly JobIdentity[];
 
   constructor(message: string, code: Code, details: Details = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
@@ -104,13 +115,14 @@ export class CarillonError extends Error {
     const code = codes.get(item.code);
     const message = code === undefined ? `${item.code}: ${item.message}` : item.message;
     const namesViolation = code === Code.InvalidArgument || code === Code.FailedPrecondition;
-    return newError(message, code ?? Code.Unknown, {
+    const error = newError(message, code ?? Code.Unknown, {
       violations: namesViolation && item.field ? [{ field: item.field, description: item.message }] : [],
       fields: code === Code.AlreadyExists && item.field ? [item.field] : [],
       retryAfterMs: item.retryAfter && durationMs(item.retryAfter),
       notApplied: item.retryAfter !== undefined && !ambiguousItems.has(item),
       answered: true,
     });
+    return Object.assign(error, itemIdentities.get(item));
   }
 }
 

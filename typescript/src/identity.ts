@@ -43,7 +43,7 @@ function identified(request: CreateJobRequest, idempotencyKey: string): CreateJo
   return { ...request, idempotencyKey, job: { ...job, id: newJobId() } };
 }
 
-const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+export const idDigits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 let lastMicros = 0;
 
 /** Returns an id that sorts after the earlier ones, in the format of internal/api/jobid: 9 digits of microseconds, and 11 random digits. */
@@ -51,7 +51,7 @@ function newJobId(): string {
   lastMicros = Math.max(Date.now() * 1000, lastMicros + 1);
   let id = "";
   for (let n = lastMicros; id.length < 9; n = Math.floor(n / 62)) {
-    id = digits.charAt(n % 62) + id;
+    id = idDigits.charAt(n % 62) + id;
   }
-  return crypto.getRandomValues(new Uint8Array(11)).reduce((text, byte) => text + digits.charAt(byte % 62), id);
+  return crypto.getRandomValues(new Uint8Array(11)).reduce((text, byte) => text + idDigits.charAt(byte % 62), id);
 }

@@ -5,7 +5,7 @@ export { Carillon, type ConnectOptions } from "./client.js";
 export { Consumer, type ConsumerConfig, type EventHandler } from "./consumer.js";
 export { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.js";
 export type { Child, ChildOutcome, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
-export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type Violation } from "./errors.js";
+export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type JobIdentity, type Violation } from "./errors.js";
 export { Execution, type StepItem } from "./execution.js";
 export type { Handler } from "./handler.js";
 export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobOptions, type KindOptions } from "./kind.js";

@@ -5,7 +5,7 @@ export type WaitObserver = (change: 1 | -1) => void;
 
 /** What a client knows of the handler that calls it. */
 export interface HandlerScope {
-  readonly job: { readonly tenant: string; readonly jobId: string };
+  readonly job: { readonly tenant: string; readonly queue: string; readonly jobId: string };
   readonly onWait: WaitObserver;
 }
 

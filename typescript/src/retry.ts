@@ -12,7 +12,7 @@ import { durationMs, type Duration } from "@bufbuild/protobuf/wkt";
 import { Code, createContextKey, type ContextValues, type StreamResponse, type Transport, type UnaryResponse } from "@connectrpc/connect";
 import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting } from "./batch.js";
-import { addIdentity, refuseOwnKey } from "./creates.js";
+import { addIdentity, addItemIdentities, refuseOwnKey } from "./creates.js";
 import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
 import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
 import { withJobIdentities, withJobTraces } from "./identity.js";
@@ -115,8 +115,8 @@ export class RetryingTransport implements Transport {
     };
     let request: Message | undefined;
     try {
-      const whole = identify(method, withJobIdentities(withJobTraces(create(method.input, input)), newKey) as MessageInitShape<I>);
-      request = whole.message;
+      request = withJobIdentities(withJobTraces(create(method.input, input)), newKey);
+      const whole = identify(method, request as MessageInitShape<I>);
       const allowedMs = timeoutMs ?? Math.max(defaultTimeoutMs, whole.tryMs);
       // As with Connect's own transports, 0 or less is no timeout.
       const deadline = allowedMs <= 0 ? Infinity : performance.now() + allowedMs;
@@ -128,6 +128,7 @@ export class RetryingTransport implements Transport {
         readWarnings(response.header).forEach((warning) => this.#onWarning(warning));
         return response;
       });
+      addItemIdentities(result.message, request);
       refuseOwnKey(result.message);
       return result;
     } catch (thrown) {

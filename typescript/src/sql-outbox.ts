@@ -3,6 +3,7 @@ import { create, toJsonString, type MessageInitShape } from "@bufbuild/protobuf"
 import { checkFields } from "./fields.js";
 import { JobSpecSchema, StepSchema, type JobSpec, type Step } from "./gen/carillon/v1/job_pb.js";
 import { checkLimits } from "./sql-limits.js";
+import { checkOwnKey } from "./sql-own-key.js";
 import { currentTrace, withTrace } from "./trace.js";
 
 /** A job, as a kind's `job` method returns it or as `createJob` takes it. */
@@ -37,6 +38,7 @@ export function outboxRow(job: Job, { idempotencyKey = "", sequenceKey, maxPaylo
   checkFields(JobSpecSchema, job, "enqueue");
   const spec = withTrace(create(JobSpecSchema, job), currentTrace());
   checkLimits(spec, maxPayloadBytes);
+  checkOwnKey(spec);
   if (!/^[ -~]{0,128}$/.test(idempotencyKey)) {
     throw new RangeError("idempotencyKey: want at most 128 printable ASCII characters");
   }

@@ -87,8 +87,10 @@
 //     row.
 //   - An incarnation distinguishes jobs that had the same id at different times.
 //   - An execution is live from when it fires until it ends. A held execution is
-//     set aside by a pause, by its sequence or while its steps run. A parked job is a
+//     set aside by a pause, behind another execution or while its steps run. A parked job is a
 //     recurring job stopped by the pause of its queue, its tenant or a rule.
+//   - An extra run is a requeued or backfilled execution of a job that allows only
+//     one active execution.
 //   - A stream is the ready executions with the same queue, priority, tenant and
 //     fairness key, in order of scheduled time.
 //   - A hint is the key of an execution's row, looked up by the leader and checked by

@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 )
@@ -72,4 +73,17 @@ func TestBackfill(t *testing.T) {
 	}
 	_, err = s.CancelBackfill(t.Context(), &carillonv1.CancelBackfillRequest{Id: "j", BackfillId: "other"})
 	wantCode(t, err, connect.CodeNotFound)
+}
+
+func TestABackfillThatWaitsForItsJobIsExplained(t *testing.T) {
+	s := newJobScene(t, fsm.MaxLevel)
+	s.add(minutely(`"overlap": "OVERLAP_SKIP"`))
+	s.minutes(1)
+	scheduled := s.wantLeases(1)[0]
+	from, to := convert.Time(s.b.now-5*time.Hour.Milliseconds()), convert.Time(s.b.now-time.Hour.Milliseconds())
+	must(s.BackfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "j", From: from, To: to}))
+	s.wantLeases(0)
+	shows(t, s.explain("j").String(), "waits until the job has no other active run", "REASON_RUNNING")
+	must(s.finish(scheduled, &carillonv1.Succeeded{}))
+	s.wantLeases(1)
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -46,22 +47,79 @@ func TestANewerJobSupersedesTheRetriesOfItsKey(t *testing.T) {
 	}
 }
 
-func TestASupersededJobCanStillSucceedOrBeRequeued(t *testing.T) {
-	for _, outcome := range []any{&carillonv1.Succeeded{}, &carillonv1.Failed{NonRetryable: true}} {
-		s := newKeyScene(t, 1)
-		s.create(debounced("old"))
-		old := s.startDueKeyed()
-		s.create(&carillonv1.JobSpec{DebounceKey: "k", Schedule: in(time.Hour)})
-		must(s.finish(old, outcome))
-		want := carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
-		if _, hasFailed := outcome.(*carillonv1.Failed); hasFailed {
-			must(s.RequeueDeadLetters(t.Context(), &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{old.ExecutionId}}))
-			want = carillonv1.ExecutionState_EXECUTION_STATE_READY
-		}
-		if got := s.execution(old.ExecutionId).State; got != want {
-			t.Errorf("after %T, the state is %v, want %v", outcome, got, want)
-		}
+func TestASupersededJobCanStillSucceed(t *testing.T) {
+	s := newKeyScene(t, 1)
+	s.create(debounced("old"))
+	old := s.startDueKeyed()
+	s.create(&carillonv1.JobSpec{DebounceKey: "k", Schedule: in(time.Hour)})
+	must(s.finish(old, &carillonv1.Succeeded{}))
+	if got := s.execution(old.ExecutionId).State; got != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+		t.Errorf("the state is %v", got)
 	}
+}
+
+// requeueTo requeues a dead letter, and returns the reason if that is refused.
+func (s *scene) requeueTo(queue string, lease *carillonv1.Lease) string {
+	req := &carillonv1.RequeueDeadLettersRequest{ExecutionIds: []string{lease.ExecutionId}, ToQueue: queue}
+	if _, err := s.RequeueDeadLetters(s.t.Context(), req); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+func TestTheDeadLetterOfADebouncedJobIsNotRequeuedAfterANewerJob(t *testing.T) {
+	for name, isNewerFirst := range map[string]bool{"created during the last attempt": true, "created later": false} {
+		t.Run(name, func(t *testing.T) {
+			s := newKeyScene(t, 1)
+			s.create(debouncedNow("old"))
+			old, newerID := s.wantPayloads("old")[0], ""
+			if isNewerFirst {
+				newerID = s.create(debouncedNow("new")).Id
+			}
+			must(s.finish(old, &carillonv1.Failed{NonRetryable: true}))
+			if !isNewerFirst {
+				newerID = s.create(debouncedNow("new")).Id
+			}
+			newer := s.wantPayloads("new")[0]
+			shows(t, s.requeueTo("", old), newerID, "same debounce key")
+			must(s.finish(newer, &carillonv1.Succeeded{}))
+			shows(t, s.requeueTo("", old), newerID)
+			s.passAndSweep(30 * 24 * time.Hour)
+			if n := s.storedJobs(); n != 1 {
+				t.Fatalf("%d jobs are stored, want only the dead letter's", n)
+			}
+			shows(t, s.requeueTo("", old), newerID)
+			s.wantPayloads()
+		})
+	}
+}
+
+func TestTheDeadLetterOfTheNewestDebouncedJobIsRequeuedUnderItsKey(t *testing.T) {
+	s := newKeyScene(t, 1)
+	s.create(debouncedNow("old"))
+	old := s.wantPayloads("old")[0]
+	must(s.finish(old, &carillonv1.Failed{NonRetryable: true}))
+	shows(t, s.requeueTo("other", old), "cannot be moved to another queue")
+	if reason := s.requeueTo("", old); reason != "" {
+		t.Fatal(reason)
+	}
+	old = s.wantPayloads("old")[0]
+	s.create(debouncedNow("new"))
+	s.wantPayloads()
+	must(s.finish(old, &carillonv1.Succeeded{}))
+	s.wantPayloads("new")
+}
+
+func TestADebouncedDeadLetterFromBeforeTheUpgradeCanStillBeRequeued(t *testing.T) {
+	s := sceneBeforeUpgrade(t)
+	s.create(debouncedNow("old"))
+	old := s.wantPayloads("old")[0]
+	must(s.finish(old, &carillonv1.Failed{NonRetryable: true}))
+	s.upgrade()
+	s.create(debouncedNow("new"))
+	must(s.finish(s.wantPayloads("new")[0], &carillonv1.Succeeded{}))
+	s.requeueTo("", old)
+	s.wantPayloads("old")
 }
 
 // debouncedNow is a job of the key "k" that is due at once.
@@ -118,6 +176,18 @@ func TestADebouncedJobWaitsForItsRunningPredecessor(t *testing.T) {
 			s.wantPayloads()
 		})
 	}
+}
+
+func TestASuccessorStartsWhenTheTombstoneOfItsRunningPredecessorIsSwept(t *testing.T) {
+	s := newKeyScene(t, 1)
+	s.create(debouncedNow("old"))
+	old := s.wantPayloads("old")[0]
+	s.create(debouncedNow("new"))
+	s.wantPayloads()
+	must(s.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: old.JobId}))
+	s.b.now += (25 * time.Hour).Milliseconds() // without firing timers, so the lease outlives the tombstone
+	must(s.b.Do(t.Context(), 1, &storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: 1000}}))
+	s.wantPayloads("new")
 }
 
 func TestASuccessorThatWillNeverRunSupersedesNothing(t *testing.T) {

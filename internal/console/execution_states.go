@@ -52,7 +52,7 @@ var stateChoices = []stateChoice{
 	{"ready", "Ready", "pending", states(stateReady), nil, "Nothing is waiting for a worker."},
 	{"retrying", "Retrying", "pending", states(stateRetrying), new(false), "Nothing is waiting for another attempt."},
 	{"suspended", "Suspended", "pending", states(stateRetrying), new(true), "No handler is sleeping, or waiting for a signal or a child."},
-	{"blocked", "Blocked", "pending", states(stateBlocked), nil, "Nothing is waiting for an earlier job of its sequence."},
+	{"blocked", "Blocked", "pending", states(stateBlocked), nil, "Nothing is waiting for another job or run to end."},
 
 	{"running", "Running", "running", states(stateLeased, stateRunning), nil, "No worker is running anything right now."},
 	{"leased", "On a worker", "running", states(stateLeased), nil, "No worker is running anything right now."},

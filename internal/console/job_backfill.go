@@ -59,6 +59,9 @@ func renderBackfill(r *request, job *v1.Job, p *problem) error {
 	if len(job.Steps) > 0 {
 		states = append(states, v1.ExecutionState_EXECUTION_STATE_RUNNING)
 	}
+	if job.Overlap > v1.Overlap_OVERLAP_ALLOW {
+		states = append(states, stateBlocked)
+	}
 	for _, state := range states {
 		res, err := callRedacted(r, r.api.Executions.ListExecutions, &v1.ListExecutionsRequest{
 			Tenant: r.tenant, JobId: job.Id, Kind: v1.ExecutionKind_EXECUTION_KIND_BACKFILL, State: state,
@@ -148,6 +151,8 @@ func startBackfill(r *request) error {
 	order, overlap := "In parallel", v1.Overlap_OVERLAP_ALLOW
 	if isSequentialBackfill(r) {
 		order, overlap = "One at a time, oldest first", v1.Overlap_OVERLAP_QUEUE_ALL
+	} else if job.Overlap > v1.Overlap_OVERLAP_ALLOW {
+		order = "In parallel, unless the job's overlap policy prevents that"
 	}
 	if !r.isConfirmed() {
 		text := []string{"Every scheduled time in the range runs with the job's current settings, even if it has run before."}

@@ -16,7 +16,7 @@ var executionStateReasons = map[v1.ExecutionState]string{
 	v1.ExecutionState_EXECUTION_STATE_READY:     "It is due, and has not started yet.",
 	v1.ExecutionState_EXECUTION_STATE_LEASED:    "A worker is running it.",
 	v1.ExecutionState_EXECUTION_STATE_RETRYING:  "An attempt did not succeed, and the next one is not due yet.",
-	v1.ExecutionState_EXECUTION_STATE_BLOCKED:   "It is due, and waits for an earlier job of its sequence or debounce key.",
+	v1.ExecutionState_EXECUTION_STATE_BLOCKED:   "It is due, and waits for an earlier job of its sequence or debounce key, or another run.",
 	v1.ExecutionState_EXECUTION_STATE_RUNNING:   "Its steps have not all finished.",
 	v1.ExecutionState_EXECUTION_STATE_DEAD:      "It failed, and will not be tried again unless it is requeued.",
 	v1.ExecutionState_EXECUTION_STATE_CANCELLED: "It was cancelled by a user, by the overlap policy, or because the job was deleted.",

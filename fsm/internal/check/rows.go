@@ -367,7 +367,8 @@ func (c *checker) heldRow(key, value []byte) {
 	c.note(key, e)
 	c.live(key, e)
 	c.startDeadline(key, e)
-	if isBlocked(e) && !needsMember(key, e) && !e.Template.GetDebounced() || isRunning(e) && !rows.IsRun(e) {
+	mayBeBlocked := needsMember(key, e) || e.Template.GetDebounced() || e.ExtraRun && !e.Blocks
+	if isBlocked(e) && !mayBeBlocked || isRunning(e) && !rows.IsRun(e) {
 		c.fail(RuleRow, key, "the execution is in the state %s, but has nothing to wait for", e.State)
 	}
 	if rows.AwaitsOthers(state) {

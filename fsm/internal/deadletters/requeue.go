@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -53,20 +54,22 @@ func (q *requeuer) requeue(key []byte, e *storagev1.Execution) result.Item {
 	if r := cmp.Or(q.Executions.Journals.ForgetRefusal(e, q.order.GetForget()), q.Executions.ChildRefusal(e, q.order.GetDetach())); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
+	if r := q.UniqueKeys.DebounceRefusal(e, j, queue); r != nil {
+		return result.Item{State: e.State, Refusal: r}
+	}
 	if r := q.UniqueKeys.Retake(e, j, queue); r != nil {
 		return result.Item{State: e.State, Refusal: r}
 	}
 	q.Sequences.Rejoin(e, func(incarnation uint64) bool { return q.isSelected(e, incarnation) })
 	q.Executions.DropDead(key, e)
-	if e.OneShot && j.SupersededBy != "" { // the operator wants it to run all the same
+	if e.OneShot && j.SupersededBy != "" { // without safe defaults, it runs all the same
 		j.SupersededBy = ""
 		q.Tx.PutJob(jobKey, j)
 	}
 	e.BudgetBase, e.UpgradeWaitStartedMs = e.Attempt, 0
 	e.FinishedMs, e.Error = 0, ""
-	// A requeued execution neither blocks the schedule nor counts towards
-	// pause_after_failures.
-	e.Blocks, e.Tracked = false, false
+	// A requeued execution does not count towards pause_after_failures, and blocks the schedule only as an extra run.
+	e.Blocks, e.Tracked, e.ExtraRun = false, false, series.IsExclusive(j)
 	changed := q.change(e, j, d)
 	q.Executions.Journals.ForgetFailedStep(e)
 	q.writtenBytes += q.Executions.RejoinChildren(e) * bytesPerEntry

@@ -104,6 +104,9 @@ func retryRefusal(e *storagev1.Execution) *result.Refusal {
 		return result.Refuse(result.FailedPrecondition,
 			"the execution has not run yet; to run it now, reschedule its job with 'carillon jobs update --in 0s'")
 	case storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
+		if e.ExtraRun {
+			return result.Refuse(result.FailedPrecondition, "the execution waits for another run of its job; see 'carillon jobs explain'")
+		}
 		return result.Refuse(result.FailedPrecondition,
 			"the execution waits for an earlier job of its sequence or debounce key; see 'carillon jobs explain'")
 	case storagev1.ExecutionState_EXECUTION_STATE_RUNNING:

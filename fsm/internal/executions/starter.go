@@ -44,7 +44,7 @@ type Starter struct {
 // expires it, or it has to wait for others, it is leased to a waiting claim or becomes ready.
 func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 	s.Tasks.MarkIfNew(e)
-	if !s.mayStart(e) || s.waitForOthers(e) {
+	if s.Executions.blockExtraRun(e) || !s.mayStart(e) || s.waitForOthers(e) {
 		return
 	}
 	if w := s.match(d, e); w != nil {
@@ -61,9 +61,7 @@ func (s *Starter) Admit(e *storagev1.Execution, d *Matcher) {
 func (s *Starter) waitForOthers(e *storagev1.Execution) bool {
 	switch {
 	case s.Sequences.Block(e), s.Executions.awaitsPredecessor(e):
-		e.WasBlocked = true
-		s.Executions.armStartDeadline(e)
-		s.Executions.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED, storagev1.EventType_EVENT_TYPE_BLOCKED)
+		s.Executions.putBlocked(e)
 	case rows.IsRun(e):
 		s.Executions.armStartDeadline(e)
 		s.Runs.Begin(e)

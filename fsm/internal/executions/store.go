@@ -140,13 +140,20 @@ func (s *Store) DropReady(key []byte, picked bool) {
 }
 
 // putHeld sets e aside, where the dispatcher does not see it. The state says what it waits for: READY for the end of a pause,
-// BLOCKED for an earlier job of its sequence, and RUNNING for its own steps.
+// BLOCKED for another execution, and RUNNING for its own steps.
 func (s *Store) putHeld(e *storagev1.Execution, state storagev1.ExecutionState, event storagev1.EventType) {
 	e.State, e.ReadyMs = state, s.Tx.Meta.ClockMs
 	id := keys.IdentityOf(e)
 	s.Tx.Set(keys.OfExecution(keys.KindHeld, &id), rows.EncodeNamed(e))
 	*rows.HeldGauge(s.Tx.Meta, state)++
 	s.Events.Emit(event, e)
+}
+
+// putBlocked sets e aside until a wake admits it again.
+func (s *Store) putBlocked(e *storagev1.Execution) {
+	e.WasBlocked = true
+	s.armStartDeadline(e)
+	s.putHeld(e, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED, storagev1.EventType_EVENT_TYPE_BLOCKED)
 }
 
 // DropHeld removes the held row of e.

@@ -37,6 +37,9 @@ func (s *Store) releaseSuccessor(e *storagev1.Execution) {
 		return
 	}
 	if j := s.Status.Job(e.Tenant, e.JobId); j.GetSuccessor() != "" && j.Incarnation == e.Incarnation {
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_DEAD && e.Template.GetDebounced() {
+			j.SupersededBy = j.Successor // a requeue could overwrite the successor's work
+		}
 		s.SetSuccessor(e.Tenant, e.JobId, j, "")
 	}
 }

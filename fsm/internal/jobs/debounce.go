@@ -144,6 +144,7 @@ func (cr *Creator) succeedStarted(c *storagev1.CreateJob, oldID string, run *sea
 // previous job, or the one that the previous job was waiting for.
 func (cr *Creator) followPredecessor(c *storagev1.CreateJob, jobID string) {
 	oldID, old, _ := cr.UniqueKeys.rowBefore(c, jobID)
+	cr.supersedeDeadLetter(c, oldID, old, jobID)
 	if earlierID := search.AwaitedPredecessor(cr.Tx, c.Tenant, oldID, old); earlierID != "" {
 		oldID, old = earlierID, rows.ReadJob(cr.Tx, c.Tenant, earlierID)
 	}
@@ -165,4 +166,38 @@ func (cr *Creator) followPredecessor(c *storagev1.CreateJob, jobID string) {
 	j := rows.JobAt(cr.Tx, key)
 	j.Predecessor = oldID
 	cr.Tx.PutJob(key, j)
+}
+
+// supersedeDeadLetter records the new job jobID in the previous job of its key, which may be nil, if that is a dead letter. The dead letter
+// can outlive every row of the new job.
+func (cr *Creator) supersedeDeadLetter(c *storagev1.CreateJob, oldID string, old *storagev1.Job, jobID string) {
+	if !isInQueue(old, c.Template.Queue) {
+		return
+	}
+	id := keys.OneShotIdentity(c.Tenant, oldID, old)
+	if e, _ := search.NewFinder(cr.Tx, 0).Dead(&id); e.GetTemplate().GetDebounced() {
+		old.SupersededBy = jobID
+		cr.Tx.PutJob(keys.Job(c.Tenant, oldID), old)
+	}
+}
+
+// DebounceRefusal refuses to requeue the dead letter e of the job j to a queue if that would ignore its debounce key. Tasks store the
+// texts.
+func (u *UniqueKeys) DebounceRefusal(e *storagev1.Execution, j *storagev1.Job, queue string) *result.Refusal {
+	if !e.Template.GetDebounced() {
+		return nil
+	}
+	if queue != e.Template.Queue {
+		return keyRefusal(j, e.Template, "to_queue", "moved to another queue")
+	}
+	newerID := j.SupersededBy
+	if newerID == "" { // a job that was created while j was deleted has not marked it
+		newestID, newest, r := u.newest(keyOf(e, j, queue))
+		if r != nil || newest.GetIncarnation() <= j.Incarnation {
+			return r
+		}
+		newerID = newestID
+	}
+	return result.Refuse(result.FailedPrecondition, "it could overwrite the work of the newer job %q, which has the same debounce key; "+
+		"purge the dead letter, and create a new job with the key if the work is still needed", newerID)
 }

@@ -83,11 +83,11 @@ func (u *update) resume() {
 }
 
 // release releases a job and its held executions if the update moved it out of a
-// pause's scope.
+// pause's scope, or lets them overlap.
 func (u *update) release() {
 	j := u.j
 	u.Scheduler.Unpark(u.c.Tenant, u.c.JobId, j, storagev1.CatchUp_CATCH_UP_UNSPECIFIED)
-	if u.has("labels") && j.State != storagev1.JobState_JOB_STATE_PAUSED {
+	if (u.has("labels") || u.freesExtraRuns) && j.State != storagev1.JobState_JOB_STATE_PAUSED {
 		u.task = u.Releaser.ReleaseHeld(u.c.Tenant, u.c.JobId, j, bound.InlineResume)
 	}
 }

@@ -74,7 +74,7 @@ func (rl *Releaser) Step(t *storagev1.Task, limit int) {
 func (rl *Releaser) releaseHeldRow(row rows.Row) bool {
 	id := keys.MustIdentity(row.Key)
 	e := rows.DecodeNamed(row.Key, row.Value, &id)
-	if rows.AwaitsOthers(e.State) { // the end of a pause does not concern it
+	if rows.AwaitsOthers(e.State) && !rl.Executions.IsBlockedNeedlessly(e) { // the end of a pause does not concern it
 		isDeleted := rl.Status.OutlivedJob(e)
 		if isDeleted {
 			rl.Executions.Cancel(row.Key, e, "")
@@ -82,7 +82,7 @@ func (rl *Releaser) releaseHeldRow(row rows.Row) bool {
 		}
 		return isDeleted
 	}
-	if rl.Status.MustHold(e) {
+	if rl.Status.MustHold(e) { // a blocked one too is released when the pause ends
 		return false
 	}
 	rl.Executions.DropHeld(row.Key, e)

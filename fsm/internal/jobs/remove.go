@@ -127,7 +127,7 @@ func (rm *Remover) putTombstone(tenant, jobID string, j *storagev1.Job) {
 	j.State = storagev1.JobState_JOB_STATE_DELETED
 	j.DeletedMs, j.UpdatedMs = rm.Tx.Meta.ClockMs, rm.Tx.Meta.ClockMs
 	queue := rows.JobQueue(j)
-	j.Template, j.PauseReason, j.Horizon, j.LiveMs = nil, "", nil, nil
+	j.Template, j.PauseReason, j.Horizon, j.LiveMs, j.ExtraRunIsLive = nil, "", nil, nil, false
 	key := keys.Job(tenant, jobID)
 	rm.Tx.PutJob(key, j)
 	rm.Tx.IndexJob(key, j)

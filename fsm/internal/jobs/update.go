@@ -138,7 +138,9 @@ type update struct {
 	pacedMS int64
 	// adopts means that live executions begin to block the next occurrence.
 	adopts bool
-	task   *storagev1.Task
+	// freesExtraRuns means that the job's blocked executions no longer have to wait for each other.
+	freesExtraRuns bool
+	task           *storagev1.Task
 }
 
 func (u *update) response() *storagev1.Job {

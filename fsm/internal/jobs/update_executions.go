@@ -125,7 +125,7 @@ func (u *update) overlapFinder() *search.Finder {
 func (u *update) checkOverlap() *result.Refusal {
 	j := u.j
 	policy, strict := u.overlapAfter()
-	mayHaveUnscheduled := j.Triggered || u.Status.Marker(u.c.Tenant, u.c.JobId).DeletedTo != 0
+	mayHaveUnscheduled := j.Triggered || j.Template.GetSafeDefaults() || u.Status.Marker(u.c.Tenant, u.c.JobId).DeletedTo != 0
 	u.adopts = policy > storagev1.Overlap_OVERLAP_ALLOW && !series.IsOneShot(j) &&
 		(!series.Blocks(j) || strict && !j.StrictOverlap && mayHaveUnscheduled)
 	if !u.adopts {
@@ -154,7 +154,9 @@ func (u *update) checkOverlap() *result.Refusal {
 // occurrences that no longer need to wait are started.
 func (u *update) setOverlap() {
 	j := u.j
+	wasExclusive := series.IsExclusive(j)
 	j.Overlap, j.StrictOverlap = u.overlapAfter()
+	u.freesExtraRuns = wasExclusive && !series.IsExclusive(j)
 	if u.adopts {
 		// This includes executions that the old schedule has just created.
 		live, _ := u.overlapFinder().Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
@@ -164,6 +166,7 @@ func (u *update) setOverlap() {
 		u.Verdicts.DropQueued(u.c.Tenant, u.c.JobId, j, series.WhySkippedOverlap)
 	}
 	u.Scheduler.StartQueued(u.c.Tenant, u.c.JobId, j)
+	u.Executions.WakeExtraRun(u.c.Tenant, u.c.JobId, j) // in case an earlier update's task has not released all of them
 }
 
 // revive reactivates an exhausted job that regained a run because a queued occurrence

@@ -167,7 +167,7 @@ func (st *Status) MustHold(e *storagev1.Execution) bool {
 
 // Superseded reports whether a later occurrence of e's job replaces e.
 func (st *Status) Superseded(e *storagev1.Execution) bool {
-	if !e.Blocks {
+	if !e.Blocks || e.ExtraRun {
 		return false
 	}
 	j := st.JobOf(e)

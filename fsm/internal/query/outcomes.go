@@ -205,6 +205,8 @@ func (o *OutcomeReader) summary(kind byte, e *storagev1.Execution) StoredOutcome
 	switch {
 	case kind == keys.KindLeased:
 		out.DueMS = max(e.DeadlineMs, rows.GraceStartMS(o.meta, e, o.meta.LeaderSinceMs)+e.LeaseLengthMs)
+	case e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED && e.ExtraRun:
+		out.Follows = len(rows.ReadJob(o.f.Rows, e.Tenant, e.JobId).GetLiveMs()) > 0
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED:
 		out.DueMS, out.Follows = max(out.DueMS, rows.ReadHead(o.f.Rows, e).GetWakeMs()), blockerOf(o.f.Rows, e) != ""
 	case e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING:

@@ -34,6 +34,12 @@ func ReadCurrentRuns(r rows.Reader, view *JobView, nowMS int64) (runs CurrentRun
 	found := []*storagev1.Execution{cmp.Or(last, view.Execution)}
 	if !series.IsOneShot(j) || j.Triggered {
 		live, complete := liveRuns(r, view.Tenant, view.JobID, maxCurrentRuns, bound.MaxFindRows)
+		if !complete && series.IsExclusive(j) { // blocked runs may have hidden the one that they wait for
+			f := search.NewFinder(r, bound.MaxFindRows)
+			f.SkipsSteps, f.SkipsHeld = true, true
+			active, _ := f.Live(view.Tenant, view.JobID, 1)
+			live = append(live, active...)
+		}
 		for _, key := range live {
 			found = append(found, rows.ExecutionAt(r, key))
 		}

@@ -20,7 +20,7 @@ func withBlocker(r rows.Reader, e *storagev1.Execution) *storagev1.Execution {
 	return e
 }
 
-// blockerOf returns the job that the blocked execution e waits for, or "" if e only has yet to be woken.
+// blockerOf returns the job that the blocked execution e waits for, or "" if e is an extra run or only has yet to be woken.
 func blockerOf(r rows.Reader, e *storagev1.Execution) string {
 	if e.Template.GetSequence() == nil {
 		return search.AwaitedPredecessor(r, e.Tenant, e.JobId, rows.ReadJob(r, e.Tenant, e.JobId))

@@ -212,7 +212,7 @@ func (bf *Backfills) createExecution(t *storagev1.Task, j *storagev1.Job, nomina
 	bf.Starter.Admit(&storagev1.Execution{
 		Tenant: t.Filter.GetTenant(), JobId: t.Filter.GetJobId(), Incarnation: j.Incarnation, JobVersion: j.Version,
 		Kind: storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL, NominalMs: nominal, Discriminator: b.Id, Template: template,
-		Tracked: b.InTurn,
+		Tracked: b.InTurn, ExtraRun: series.IsExclusive(j),
 	}, nil)
 }
 

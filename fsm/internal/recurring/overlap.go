@@ -21,6 +21,9 @@ import (
 //     under its negated fencing number, which cannot be mistaken for a time. The deleted
 //     job's stop marker ends it together with that lease, and cancels its other
 //     executions before they start.
+//
+// If the job is exclusive, so do its extra runs, which package executions admits one at a time. They give way to queued occurrences. An
+// extra run delays an occurrence, but is not cancelled by it, and does not cause it to be skipped.
 
 // wait queues an occurrence behind a live execution of its job. Its execution is
 // created when it starts, from the job's definition at that time.
@@ -66,7 +69,7 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 			t := j.Template
 			e, key = f.InStream(&id, t.GetQueue(), t.GetPriority(), t.GetFairnessKey(), series.Offsets(j)...)
 		}
-		if e != nil {
+		if e != nil && !e.ExtraRun {
 			s.Executions.Cancel(key, e, "")
 		}
 		if j.Triggered && s.Tx.Meta.Running > 0 {
@@ -82,7 +85,7 @@ func (s *Scheduler) cancelLive(tenant, jobID string, j *storagev1.Job) {
 // reports on a run itself, so it must be found to be cancelled.
 func (s *Scheduler) cancelTriggeredRuns(id keys.Identity) {
 	for _, row := range s.triggeredAt(keys.KindHeld, id) {
-		if e := rows.ExecutionAt(s.Tx, row.Key); e.GetBlocks() && e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
+		if e := rows.ExecutionAt(s.Tx, row.Key); isReplaceable(e) && e.State == storagev1.ExecutionState_EXECUTION_STATE_RUNNING {
 			s.Executions.Cancel(row.Key, e, "")
 		}
 	}
@@ -91,11 +94,14 @@ func (s *Scheduler) cancelTriggeredRuns(id keys.Identity) {
 // cancelTriggeredSuspensions is cancelTriggeredRuns for suspended executions, which might otherwise block their job for ever.
 func (s *Scheduler) cancelTriggeredSuspensions(id keys.Identity) {
 	for _, row := range s.triggeredAt(keys.KindRetrying, id) {
-		if e, key := search.NewFinder(s.Tx, 0).Retrying(new(keys.MustIdentity(row.Key))); e.GetBlocks() && e.Suspension != nil {
+		if e, key := search.NewFinder(s.Tx, 0).Retrying(new(keys.MustIdentity(row.Key))); isReplaceable(e) && e.Suspension != nil {
 			s.Executions.Cancel(key, e, "")
 		}
 	}
 }
+
+// isReplaceable reports whether a later occurrence may cancel e, which may be nil.
+func isReplaceable(e *storagev1.Execution) bool { return e.GetBlocks() && !e.ExtraRun }
 
 // triggeredAt returns the rows of a kind whose executions were triggered at the nominal time of id. Several can block only if they
 // were adopted, which bounds the search.
@@ -111,8 +117,14 @@ func (s *Scheduler) ExecutionEnded(e *storagev1.Execution) {
 	if s.Tx.HasJobFeatures() {
 		s.predecessorEnded(e)
 	}
+	if e.ExtraRun {
+		s.extraRunEnded(e)
+	}
 	if e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL {
 		s.Backfills.executionEnded(e)
+		return
+	}
+	if e.ExtraRun {
 		return
 	}
 	j := s.Status.JobOf(e)
@@ -126,9 +138,20 @@ func (s *Scheduler) ExecutionEnded(e *storagev1.Execution) {
 	s.unblock(e.Tenant, e.JobId, j, e.NominalMs, outcome)
 }
 
+// extraRunEnded lets the next execution of e's job start.
+func (s *Scheduler) extraRunEnded(e *storagev1.Execution) {
+	switch j := s.Status.JobOf(e); {
+	case j == nil:
+	case e.Blocks:
+		s.unblock(e.Tenant, e.JobId, j, e.NominalMs, storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED)
+	default: // it may have been the next to start
+		s.Executions.WakeExtraRun(e.Tenant, e.JobId, j)
+	}
+}
+
 // unblock removes one entry from j's live executions and starts the occurrences that
-// were queued behind it. outcome counts towards pause_after_failures unless it is
-// unspecified.
+// were queued behind it, or else an extra run. outcome counts towards pause_after_failures
+// unless it is unspecified.
 func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64, outcome storagev1.ExecutionState) {
 	isOpen := s.Status.IsOpen(j)
 	if !isOpen {
@@ -138,6 +161,9 @@ func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64,
 	if i := slices.Index(j.LiveMs, entry); i >= 0 {
 		j.LiveMs = slices.Delete(j.LiveMs, i, i+1)
 	}
+	if len(j.LiveMs) == 0 {
+		j.ExtraRunIsLive = false
+	}
 	switch outcome {
 	case storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED:
 		j.Failures = 0
@@ -146,6 +172,7 @@ func (s *Scheduler) unblock(tenant, jobID string, j *storagev1.Job, entry int64,
 	default:
 	}
 	s.StartQueued(tenant, jobID, j)
+	s.Executions.WakeExtraRun(tenant, jobID, j)
 	if !isOpen {
 		s.Status.Close()
 		s.Tx.PutProgress(keys.Job(tenant, jobID), j)
@@ -163,7 +190,11 @@ func (s *Scheduler) TrackLive(j *storagev1.Job, rowKeys [][]byte) {
 		if e == nil || e.Incarnation != j.Incarnation || !overlapCovers(j, e.Kind) || e.Blocks {
 			continue
 		}
+		if e.State == storagev1.ExecutionState_EXECUTION_STATE_BLOCKED { // an extra run that has yet to be admitted
+			continue
+		}
 		e.Blocks, e.Tracked = true, true
+		e.ExtraRun = e.ExtraRun || e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL
 		j.LiveMs = append(j.LiveMs, e.NominalMs)
 		if key[0] == keys.KindReady || key[0] == keys.KindLeased {
 			s.Tx.Put(key, e)
@@ -219,6 +250,7 @@ func overlapsTo(j *storagev1.Job, next, last int64) int64 {
 	waits := len(j.QueuedMs)
 	switch {
 	case !series.Blocks(j) || len(j.LiveMs) == 0,
+		j.Overlap == storagev1.Overlap_OVERLAP_SKIP && j.ExtraRunIsLive && waits == 0,
 		j.Overlap == storagev1.Overlap_OVERLAP_QUEUE_ONE && waits == 0,
 		j.Overlap == storagev1.Overlap_OVERLAP_QUEUE_ALL && waits < bound.MaxQueued:
 		return next - 1
@@ -232,5 +264,12 @@ func overlapsTo(j *storagev1.Job, next, last int64) int64 {
 
 // overlapCovers reports whether j's overlap policy applies to its executions of a kind.
 func overlapCovers(j *storagev1.Job, kind storagev1.ExecutionKind) bool {
-	return kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE || kind == storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER && series.IsStrict(j)
+	switch kind {
+	case storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER:
+		return series.IsStrict(j)
+	case storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL:
+		return series.IsExclusive(j)
+	default:
+		return kind == storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE
+	}
 }

@@ -39,7 +39,7 @@ func IsHeadOf(head, j *storagev1.Job) bool {
 // clearProgress clears the fields that change as a job's occurrences are decided and end.
 func clearProgress(j *storagev1.Job) {
 	j.WatermarkMs, j.NextMs, j.TimerMs, j.Runs, j.Failures, j.Horizon = 0, 0, 0, 0, 0, nil
-	j.LiveMs, j.QueuedMs, j.QueuedLateMs, j.RemovedRuns = nil, nil, nil, nil
+	j.LiveMs, j.QueuedMs, j.QueuedLateMs, j.RemovedRuns, j.ExtraRunIsLive = nil, nil, nil, nil, false
 	j.Parked, j.WindowFromMs, j.HeldRule = false, 0, storagev1.CatchUp_CATCH_UP_UNSPECIFIED
 }
 

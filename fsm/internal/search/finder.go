@@ -24,8 +24,8 @@ type Finder struct {
 	// needs the leases then puts them in byIdentity. Otherwise each lookup scans them.
 	IndexesLeases bool
 	byIdentity    map[keys.Identity]leasedRow
-	// SkipsSteps makes Live leave out the steps of workflows.
-	SkipsSteps bool
+	// SkipsSteps makes Live leave out the steps of workflows, and SkipsHeld the held rows.
+	SkipsSteps, SkipsHeld bool
 	// streamReads counts the reads made by ready, which bound.MaxStreamReads limits.
 	streamReads int
 }
@@ -301,11 +301,13 @@ func (f *Finder) Live(tenant, jobID string, limit int) (rowKeys [][]byte, comple
 		return true
 	}
 	complete = true
-	rows.ScanPrefix(f.Rows, keys.OfJob(keys.KindHeld, tenant, jobID), func(key, _ []byte) bool {
-		id, _ := keys.IdentityIn(key)
-		f.Spend()
-		return add(bytes.Clone(key), id)
-	})
+	if !f.SkipsHeld {
+		rows.ScanPrefix(f.Rows, keys.OfJob(keys.KindHeld, tenant, jobID), func(key, _ []byte) bool {
+			id, _ := keys.IdentityIn(key)
+			f.Spend()
+			return add(bytes.Clone(key), id)
+		})
+	}
 	rows.ScanPrefix(f.Rows, keys.OfJob(keys.KindRetrying, tenant, jobID), func(key, value []byte) bool {
 		id := keys.MustIdentity(key)
 		f.Spend()

@@ -184,6 +184,9 @@ func Blocks(j *storagev1.Job) bool {
 // IsStrict reports whether j's overlap policy also covers triggers and predecessors.
 func IsStrict(j *storagev1.Job) bool { return j.StrictOverlap && Blocks(j) }
 
+// IsExclusive reports whether j's overlap policy covers all its executions, including requeued and backfilled ones.
+func IsExclusive(j *storagev1.Job) bool { return IsStrict(j) && j.Template.GetSafeDefaults() }
+
 // The occurrences of an interval schedule are the times anchor + k * interval, for any
 // integer k, that lie in [start, end].
 

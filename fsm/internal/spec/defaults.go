@@ -18,8 +18,9 @@ import (
 //	retry.strict_max_elapsed           off                     on
 //	a step's retry policy              replaces the job's      overrides the fields that it sets
 //	a release of the only attempt      is delivered again      makes a dead letter, unless it is unstarted
-//	the overlap policy                 covers scheduled runs   also covers triggers and a deleted job's runs
+//	the overlap policy                 covers scheduled runs   also covers triggers, requeues, backfills and a deleted job's runs
 //	a debounced successor              runs at once            waits for its predecessor, and supersedes its retries
+//	a debounced dead letter            can be requeued         is refused once its key has a newer job
 //	a unique key of another handler    returns that job        is refused
 //
 // Package rpc sets the flag on every create, put and update once the job's shard has bound.SafeDefaultsLevel. Only a create stores it.

@@ -180,6 +180,7 @@ func (p *plan) deriveJob(tombstone *storagev1.Job) {
 	s, j := p.saved, p.saved.Job.CloneVT()
 	j.NextMs, j.TimerMs, j.PhaseMs, j.WindowFromMs, j.DeletedMs, j.Parked, j.Expired = 0, 0, 0, 0, 0, false, false
 	j.LiveMs, j.QueuedMs, j.QueuedLateMs, j.QueueRetry, j.HeldRule = nil, nil, nil, nil, storagev1.CatchUp_CATCH_UP_UNSPECIFIED
+	j.ExtraRunIsLive = false
 	j.Undeletion = &storagev1.Undeletion{RestoredMs: p.Tx.Meta.ClockMs}
 	if tombstone.GetDeletedMs() >= s.SavedMs { // otherwise the backup is of a history that the cluster has lost
 		j.Undeletion.DeletedMs = tombstone.GetDeletedMs()

@@ -188,7 +188,11 @@ func (rs *Restorer) putExecution(p *plan, m *move) {
 func (rs *Restorer) resume(j *storagev1.Job, e *storagev1.Execution) {
 	e.FinishedMs, e.ExpiresMs, e.Restored = 0, 0, false
 	e.Tracked = e.Tracked && !series.IsOneShot(j) && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL // its backfill has ended
-	if e.Blocks = e.Blocks && e.Tracked; e.Blocks {
+	// An extra run that was restored first may have been admitted, so e has to wait like one.
+	if e.Blocks && series.IsExclusive(j) && len(j.LiveMs) > 0 {
+		e.ExtraRun = true
+	}
+	if e.Blocks = e.Blocks && e.Tracked && !e.ExtraRun; e.Blocks {
 		j.LiveMs = append(j.LiveMs, e.NominalMs)
 	}
 	rs.Executions.Sequences.Join(e)

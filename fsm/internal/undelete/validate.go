@@ -179,7 +179,7 @@ func (v validator) hasValidRun(x *storagev1.SavedExecution) bool {
 		id := keys.IdentityOf(step)
 		switch p, item := rows.ProgressOf(run, &id); {
 		case !id.IsStep(), keys.RunIdentity(id) != runID, keys.ParseStep(id.Discriminator).Name == "", step.State < succeeded,
-			rows.IsRun(step), step.Template.Sequence != nil, step.OneShot, step.Blocks, step.Tracked,
+			rows.IsRun(step), step.Template.Sequence != nil, step.OneShot, step.Blocks, step.Tracked, step.ExtraRun,
 			step.JobVersion == e.JobVersion && !hasEnded(e) && !v.hasPayload(step.Template):
 			return false
 		case p == nil: // of an earlier generation

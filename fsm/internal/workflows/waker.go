@@ -78,7 +78,7 @@ func (w *Waker) wake(id keys.Identity) {
 }
 
 // blockedHead returns an execution and its key, if it is still blocked although it has become the head of its sequence. One that
-// waits for the predecessor of its debounce key is returned too, and is blocked again if that has not ended.
+// is in no sequence is returned too, and is blocked again if what it waits for has not ended.
 func (w *Waker) blockedHead(id keys.Identity) (*storagev1.Execution, []byte) {
 	e, key := search.NewFinder(w.Tx, 0).Held(&id)
 	if e.GetState() != storagev1.ExecutionState_EXECUTION_STATE_BLOCKED || !w.Sequences.IsHead(e) {

@@ -46,6 +46,8 @@ func (in *Input) isDue(e *storagev1.Execution) bool {
 
 func (in *Input) pending(e *storagev1.Execution) (found []finding) {
 	switch atMS := timerOf(e); {
+	case isBlocked(e) && e.ExtraRun:
+		found = append(found, in.blockedByOverlap(e))
 	case isBlocked(e):
 		found = append(found, in.blocked(e))
 	case isRunningWorkflow(e):

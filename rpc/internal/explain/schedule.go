@@ -70,6 +70,12 @@ func (in *Input) queued() []finding {
 	return []finding{in.ofBlocker(f).fix("Let the job's runs overlap", in.jobCommand("update --overlap allow"))}
 }
 
+// blockedByOverlap explains a requeued or backfilled execution that waits for another of its job.
+func (in *Input) blockedByOverlap(e *storagev1.Execution) finding {
+	f := blocker(v1.Reason_REASON_OVERLAP, "%s waits until the job has no other active run, as its overlap policy requires.", runName(e))
+	return f.fix("Let the job's runs overlap", in.jobCommand("update --overlap allow"))
+}
+
 // ofBlocker points f at the execution that others must not overlap, if there is one.
 func (in *Input) ofBlocker(f finding) finding {
 	if i := slices.IndexFunc(in.Pending, (*storagev1.Execution).GetBlocks); i >= 0 {

@@ -2003,7 +2003,7 @@ type Job struct {
 	// State for the overlap policy. live_ms holds the nominal times of the executions that block the next one. queued_ms
 	// holds those of the occurrences waiting for them, which become executions when they start. queued_late_ms is the
 	// subset of queued_ms that was missed. With strict_overlap, live_ms also lists triggered executions, and the negated
-	// fencing numbers of a deleted job's leases.
+	// fencing numbers of a deleted job's leases. From level 6, it also lists the extra runs that have been admitted.
 	LiveMs       []int64 `protobuf:"varint,29,rep,packed,name=live_ms,json=liveMs,proto3" json:"live_ms,omitempty"`
 	QueuedMs     []int64 `protobuf:"varint,30,rep,packed,name=queued_ms,json=queuedMs,proto3" json:"queued_ms,omitempty"`
 	QueuedLateMs []int64 `protobuf:"varint,34,rep,packed,name=queued_late_ms,json=queuedLateMs,proto3" json:"queued_late_ms,omitempty"`
@@ -2037,7 +2037,8 @@ type Job struct {
 	// Level 3. If it is not 0, the job is stored in a phase row under this phase. The row at the job's own key is then only a
 	// head, which has no payload or horizon and is not rewritten when the job fires.
 	PhaseMs int64 `protobuf:"varint,72,opt,name=phase_ms,json=phaseMs,proto3" json:"phase_ms,omitempty"`
-	// Level 3. The later job of its debounce key that supersedes this job's retries, if one was created while it was running.
+	// Level 3. The later job of its debounce key that supersedes this job's retries, if one was created while it was running. From
+	// level 6, it is also set if this job is a dead letter and has a later job, which prevents a requeue.
 	SupersededBy string `protobuf:"bytes,73,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
 	// Level 3. For a job with a unique key, a hash of its header "handler", which is never 0. The template is not at hand once the job runs.
 	HandlerHash uint64 `protobuf:"fixed64,74,opt,name=handler_hash,json=handlerHash,proto3" json:"handler_hash,omitempty"`
@@ -2061,9 +2062,11 @@ type Job struct {
 	// Level 6. The job of the same debounce key that had started and was unfinished when this one was created.
 	Predecessor string `protobuf:"bytes,100,opt,name=predecessor,proto3" json:"predecessor,omitempty"`
 	// Level 6. The job of the same debounce key that waits for this one. It is cleared when this job's execution ends.
-	Successor     string `protobuf:"bytes,101,opt,name=successor,proto3" json:"successor,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Successor string `protobuf:"bytes,101,opt,name=successor,proto3" json:"successor,omitempty"`
+	// Level 6. Set while live_ms lists an extra run that no other execution was live beside when it was admitted.
+	ExtraRunIsLive bool `protobuf:"varint,102,opt,name=extra_run_is_live,json=extraRunIsLive,proto3" json:"extra_run_is_live,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -2486,6 +2489,13 @@ func (x *Job) GetSuccessor() string {
 		return x.Successor
 	}
 	return ""
+}
+
+func (x *Job) GetExtraRunIsLive() bool {
+	if x != nil {
+		return x.ExtraRunIsLive
+	}
+	return false
 }
 
 // Undeletion is what a shard knew about a job's deletion when it restored the job.
@@ -2969,7 +2979,7 @@ type Execution struct {
 	Retry *RetryPolicy `protobuf:"bytes,59,opt,name=retry,proto3" json:"retry,omitempty"`
 	// Level 3. The position in its sequence, if a requeue has moved it. Otherwise that is its incarnation.
 	SequencePosition uint64 `protobuf:"varint,60,opt,name=sequence_position,json=sequencePosition,proto3" json:"sequence_position,omitempty"`
-	// Level 3. Set once it has waited for another job of its sequence, which does not count as lateness.
+	// Level 3. Set once it has been blocked, which does not count as lateness.
 	WasBlocked bool `protobuf:"varint,61,opt,name=was_blocked,json=wasBlocked,proto3" json:"was_blocked,omitempty"`
 	// Level 3. The head of a blocked execution's sequence. Set only in the results of reads.
 	BlockedBy string `protobuf:"bytes,62,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
@@ -3005,7 +3015,10 @@ type Execution struct {
 	// downtime_ms at that time. Later outages thus postpone the end of the lease only by their length.
 	GraceStartMs int64 `protobuf:"varint,95,opt,name=grace_start_ms,json=graceStartMs,proto3" json:"grace_start_ms,omitempty"`
 	// Level 5. The execution's only log, with its lines, while that consists of one small report. The execution has no LogIndex then.
-	ShortLog      *AttemptLog `protobuf:"bytes,96,opt,name=short_log,json=shortLog,proto3" json:"short_log,omitempty"`
+	ShortLog *AttemptLog `protobuf:"bytes,96,opt,name=short_log,json=shortLog,proto3" json:"short_log,omitempty"`
+	// Level 6. Set if the execution was requeued or backfilled, and its job allows only one active execution. It is blocked until the job
+	// has no other, and the overlap policy neither skips nor cancels it.
+	ExtraRun      bool `protobuf:"varint,100,opt,name=extra_run,json=extraRun,proto3" json:"extra_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3465,6 +3478,13 @@ func (x *Execution) GetShortLog() *AttemptLog {
 		return x.ShortLog
 	}
 	return nil
+}
+
+func (x *Execution) GetExtraRun() bool {
+	if x != nil {
+		return x.ExtraRun
+	}
+	return false
 }
 
 // LogIndex lists the logs of an execution's attempts. Their pages follow its row. Level 3.
@@ -7858,7 +7878,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\blease_ms\x18\x0f \x01(\x03R\aleaseMs\x12,\n" +
 	"\x12attempt_timeout_ms\x18\x10 \x01(\x03R\x10attemptTimeoutMs\x12 \n" +
 	"\fat_most_once\x18\x11 \x01(\bR\n" +
-	"atMostOnce\"\xa2\x11\n" +
+	"atMostOnce\"\xcd\x11\n" +
 	"\x03Job\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x123\n" +
@@ -7929,7 +7949,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x06parent\x18Q \x01(\v2\x1b.carillon.storage.v1.ParentR\x06parent\x12*\n" +
 	"\x11former_offsets_ms\x18R \x03(\x03R\x0fformerOffsetsMs\x12 \n" +
 	"\vpredecessor\x18d \x01(\tR\vpredecessor\x12\x1c\n" +
-	"\tsuccessor\x18e \x01(\tR\tsuccessor\"q\n" +
+	"\tsuccessor\x18e \x01(\tR\tsuccessor\x12)\n" +
+	"\x11extra_run_is_live\x18f \x01(\bR\x0eextraRunIsLive\"q\n" +
 	"\n" +
 	"Undeletion\x12\x1d\n" +
 	"\n" +
@@ -7972,7 +7993,7 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\x05state\x18\t \x01(\x0e2#.carillon.storage.v1.ExecutionStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"error_type\x18\x14 \x01(\tR\terrorType\x12%\n" +
-	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\xf6\x12\n" +
+	"\x0eerror_location\x18\x15 \x01(\tR\rerrorLocation\"\x93\x13\n" +
 	"\tExecution\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -8048,7 +8069,8 @@ const file_carillon_storage_v1_records_proto_rawDesc = "" +
 	"\vfailed_step\x18V \x01(\tR\n" +
 	"failedStep\x12$\n" +
 	"\x0egrace_start_ms\x18_ \x01(\x03R\fgraceStartMs\x12<\n" +
-	"\tshort_log\x18` \x01(\v2\x1f.carillon.storage.v1.AttemptLogR\bshortLogB\x11\n" +
+	"\tshort_log\x18` \x01(\v2\x1f.carillon.storage.v1.AttemptLogR\bshortLog\x12\x1b\n" +
+	"\textra_run\x18d \x01(\bR\bextraRunB\x11\n" +
 	"\x0f_received_order\"\x91\x01\n" +
 	"\bLogIndex\x12;\n" +
 	"\battempts\x18\x01 \x03(\v2\x1f.carillon.storage.v1.AttemptLogR\battempts\x12)\n" +

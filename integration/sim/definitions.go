@@ -72,6 +72,27 @@ func (in *entry) checkMaxAttempts(e *storagev1.Execution) {
 	}
 }
 
+// checkOverlap checks S8 for a new lease: a job with safe defaults and an overlap policy has no other, whatever started either. An update
+// may have brought the policy while several executions were running, so jobs that have changed are left out.
+func (in *entry) checkOverlap(e *storagev1.Execution) {
+	if e.ExtraRun && e.WasBlocked {
+		in.c.count(extraRunWaited)
+	}
+	if e.OneShot || isStep(e.Kind) || !e.Template.SafeDefaults {
+		return
+	}
+	j := fsm.ReadJob(in.rows, e.Tenant, e.JobId)
+	if j.GetIncarnation() != e.Incarnation || j.Version != 1 || j.Overlap <= storagev1.Overlap_OVERLAP_ALLOW {
+		return
+	}
+	fsm.ScanLeases(in.rows, func(other *storagev1.Execution) bool {
+		if other.Tenant == e.Tenant && other.JobId == e.JobId && other.Incarnation == e.Incarnation && other.Fencing < e.Fencing {
+			in.c.fail("S8: shard %d: %s is leased beside %s", in.shard, fsm.ExecutionID(e), fsm.ExecutionID(other))
+		}
+		return true
+	})
+}
+
 func (w *crew) schedule() *storagev1.Schedule {
 	c := w.c
 	at := c.trueMS() + c.between(-100, 3000)

@@ -17,6 +17,7 @@ func (in *entry) granted(leases []*storagev1.Execution) {
 		}
 		in.checkMaxAttempts(e)
 		in.checkOnlyLease(e)
+		in.checkOverlap(e)
 		in.c.claims.grant(e.ClaimId, leaseOf(e))
 	}
 }

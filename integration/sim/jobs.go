@@ -20,6 +20,8 @@ type jobModel struct {
 	// predecessor is the last job of its debounce key that had started when it was created.
 	predecessor *jobModel
 	wasRequeued bool
+	// isDebounced means that it has a debounce key and safe defaults, and hasNewerJob that such a job of its key was created after it.
+	isDebounced, hasNewerJob bool
 	// created and changed are the numbers of the entries that created the job and that last updated or deleted it.
 	created, changed int
 	// run is the latest scheduled execution, which for a one-shot job is the only one. It is nil until the job has fired.

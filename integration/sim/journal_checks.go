@@ -107,6 +107,9 @@ func (in *entry) recorded(w *storagev1.JournalWrite, item fsm.Item) {
 	if was == nil && w.Value != nil {
 		x.Value = slices.Clone(w.Value) // it is not sent back
 	}
+	if len(w.Interrupted) == 0 { // that write returns the cancellation, which no worker has added
+		in.checkRecordsFailures(w, was, x)
+	}
 	switch j.entries[x.Name] = x; {
 	case in.s.leases[w.Fencing] == nil || w.Fencing != j.lease.Fencing:
 		in.c.fail("S2: shard %d: a write under token %d, which is not live, was accepted", in.shard, w.Fencing)
@@ -119,10 +122,23 @@ func (in *entry) recorded(w *storagev1.JournalWrite, item fsm.Item) {
 	}
 }
 
-// called checks J1 for the function with a policy: each failure is counted once, and its outcome is final. J2 is about its backoff.
+// checkRecordsFailures checks J1: an entry says whether the write that added it had records_failures, whichever writes follow.
+func (in *entry) checkRecordsFailures(w *storagev1.JournalWrite, was, x *storagev1.JournalEntry) {
+	want := was.GetRecordsFailures()
+	if was == nil {
+		want = w.RecordsFailures && in.level >= fsm.SafeDefaultsLevel
+	}
+	if x.RecordsFailures != want {
+		in.c.fail("J1: shard %d: {%v} got {%v} after {%v}, want records_failures %t", in.shard, w, x, was, want)
+	}
+}
+
+// called checks J1 for the function with a policy: each failure is counted once, only the last keeps its details, and its outcome is
+// final. J2 is about its backoff.
 func (in *entry) called(w *storagev1.JournalWrite, item fsm.Item) {
 	j := in.journal(w.ExecutionId)
 	was, x := j.entries[w.Name], item.Entry.CloneVT()
+	in.checkRecordsFailures(w, was, x)
 	isNew := was == nil || isPending(was) && (w.Failure == nil || w.Failure.Attempt > was.Failures)
 	state, failures, deadlineMS := storagev1.JournalState_JOURNAL_STATE_DONE, was.GetFailures(), int64(0)
 	switch {
@@ -138,6 +154,10 @@ func (in *entry) called(w *storagev1.JournalWrite, item fsm.Item) {
 	default:
 		state, failures = storagev1.JournalState_JOURNAL_STATE_FAILED, failures+1
 		in.c.count(functionFailed)
+		if in.level >= fsm.SafeDefaultsLevel {
+			x.Value = slices.Clone(w.Value) // the details, which checkJournal compares with the stored ones
+			in.c.count(detailsRecorded)
+		}
 	}
 	j.entries[w.Name] = x
 	if x.State != state || x.Failures != failures || x.DeadlineMs != deadlineMS {
@@ -172,8 +192,9 @@ func (in *entry) finished(w *storagev1.JournalWrite) {
 
 // isSameEntry reports whether an entry is unchanged, except that it may have finished.
 func isSameEntry(was, now *storagev1.JournalEntry) bool {
-	if isPending(was) {
-		return was.Position == now.Position && was.DeadlineMs == now.DeadlineMs && was.ChildJobId == now.ChildJobId
+	if isPending(was) && was.Kind != storagev1.JournalKind_JOURNAL_KIND_RUN { // only a write changes a function's entry
+		return was.Position == now.Position && was.DeadlineMs == now.DeadlineMs && was.ChildJobId == now.ChildJobId &&
+			was.RecordsFailures == now.RecordsFailures
 	}
 	return proto.Equal(was, now)
 }

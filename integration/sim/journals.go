@@ -113,6 +113,7 @@ func (w *crew) callFlaky(e *storagev1.Execution) *storagev1.JournalWrite {
 		call.Kind, call.Value = storagev1.JournalKind_JOURNAL_KIND_RUN, []byte("sent")
 	} else {
 		call.Failure = &storagev1.StepFailure{Attempt: w.c.model.journalOf(fsm.IdentityOf(e)).entries[flakyStep].GetFailures() + 1}
+		call.Value = strconv.AppendUint([]byte("details of lease "), e.Fencing, 10)
 	}
 	return call
 }
@@ -136,6 +137,8 @@ func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
 	writes := (&storagev1.JournalWrites{Items: stages[0]}).CloneVT() // a stage may be sent again
 	for _, w := range writes.Items {
 		w.ExecutionId, w.Fencing = fsm.ExecutionID(a.lease), a.lease.Fencing
+		// Every other lease stands for an older SDK, so an entry is also revisited by the other kind of worker.
+		w.RecordsFailures = a.lease.Fencing%2 == 0
 	}
 	a.send(a.job.shard, &storagev1.Command{JournalWrites: writes}, func(r fsm.Result) {
 		switch pending, hasLease := a.pendingAfter(r); {

@@ -4,7 +4,7 @@ import "testing"
 
 var journalKinds = []Kind{
 	durableJobSucceeded, signalledEarly, waitTimedOut, waitsFinishedTogether, functionFailed, childrenGathered, suspensionCrossedSplit,
-	suspensionCrossedElection, cleanedUp, childRejoined, childOutlivedParent,
+	suspensionCrossedElection, cleanedUp, childRejoined, childOutlivedParent, detailsRecorded,
 }
 
 func TestDurableStepsSurviveFaults(t *testing.T) {

@@ -63,9 +63,9 @@ func (in *entry) takeKey(j *jobModel) {
 		in.requireKeyFree(j, in.s.revived[j.uniqueKey+j.queue])
 	}
 	old := in.s.keyHolders[create.JobId]
-	in.s.keyHolders[create.JobId] = j
+	in.s.keyHolders[create.JobId], j.isDebounced = j, create.Template.Debounced
 	if create.Template.Debounced && old != nil {
-		j.predecessor = old.predecessor
+		j.predecessor, old.hasNewerJob = old.predecessor, !old.deleted
 		if old.startedBy(in.number) && old.queue == j.queue {
 			j.predecessor = old
 		}
@@ -80,9 +80,13 @@ func (in *entry) takeKey(j *jobModel) {
 	}
 }
 
-// retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key.
+// retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key. A debounced job with safe defaults
+// has no newer job.
 func (in *entry) retakeKey(j *jobModel) {
 	j.wasRequeued = true
+	if j.isDebounced && j.hasNewerJob {
+		in.c.fail("K1: shard %d: incarnation %d was requeued, although its debounce key has a newer job", in.shard, j.incarnation)
+	}
 	if j.uniqueKey != "" && in.level >= 3 {
 		j.keyQueue = j.queue
 		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey+j.queue])

@@ -136,12 +136,14 @@ const (
 	waitTimedOut
 	waitsFinishedTogether
 	functionFailed
+	detailsRecorded
 	cleanedUp
 	childRejoined
 	childOutlivedParent
 	childrenGathered
 	suspensionCrossedSplit
 	suspensionCrossedElection
+	extraRunWaited
 	allKinds
 )
 
@@ -186,8 +188,9 @@ func (k Kind) String() string {
 		"timers leased by a pick", "timers leased under a limit", "postponed spills", "jobs that the stopped clock kept from being missed",
 		"spills from a full due set", "takeovers during a postponed spill", "splits during a postponed spill", "levels raised with a backlog",
 		"durable jobs succeeded", "signals before the first attempt", "waits timed out", "sleeps and waits finished together",
-		"functions that failed permanently", "cleanups after a cancellation", "failures of children undone by a requeue",
+		"functions that failed permanently", "failures recorded with details", "cleanups after a cancellation",
+		"failures of children undone by a requeue",
 		"children that outlived their parents", "parents resumed by their children",
-		"suspensions across a split", "suspensions across an election",
+		"suspensions across a split", "suspensions across an election", "requeued or backfilled runs that waited for their job",
 	}[k]
 }

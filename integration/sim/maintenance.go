@@ -28,8 +28,8 @@ func (c *cluster) upgrade() {
 
 // atLevel reports whether every shard has reached a level. As in package rpc, its features may be used only then.
 func (c *cluster) atLevel(level uint32) bool {
-	for _, s := range c.model.shards {
-		if s.level < level {
+	for _, shard := range c.shardIDs() { // without the parents of splits, whose level is no longer raised
+		if c.model.shards[shard].level < level {
 			return false
 		}
 	}

@@ -274,6 +274,11 @@ func (m *model) unfinished() string {
 				return fmt.Sprintf("shard %d: %s, token %d", shard, id, x.token)
 			}
 		}
+		for id, x := range s.series {
+			if x.queuedMS != 0 {
+				return fmt.Sprintf("shard %d: %s has no verdict on %d", shard, id, x.queuedMS)
+			}
+		}
 	}
 	return ""
 }

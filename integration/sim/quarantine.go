@@ -69,6 +69,13 @@ func (s *shardModel) noteRetries(rows fsm.Reader) {
 	}
 }
 
+// noteQueued records the queued occurrences in a backup of the shard.
+func (s *shardModel) noteQueued(c *cluster, rows fsm.Reader) {
+	for _, x := range s.series {
+		x.readQueued(c, rows)
+	}
+}
+
 // released checks Q2 after the entry that ends a quarantine: no lease of the old cluster is left. Unless the mode is to run them,
 // neither is any execution or occurrence that the old cluster may have run. Retries that are due later remain.
 func (in *entry) released(rows fsm.Reader) {

@@ -100,6 +100,7 @@ func (m *model) restored(backup map[uint32]fsm.Reader) {
 	clear(m.limits.paces)
 	for shard, s := range m.shards {
 		s.noteRetries(backup[shard])
+		s.noteQueued(m.c, backup[shard])
 		wasDamaged := s.damage.covers(s.index)
 		s.index, s.term, s.offset, s.standstills, s.damage, s.cancelledHeirs = 0, 0, 0, nil, nil, nil
 		s.quarantined, s.level, s.backlogs = true, fsm.MaxLevel, nil

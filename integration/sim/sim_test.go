@@ -124,6 +124,13 @@ func TestASealedParentsLeaderDoesNotPostponeTheLeasesOfItsChildren(t *testing.T)
 	}
 }
 
+// With this seed, a shard is split before the upgrade, and a compensated run later needs a requeue of the newest level.
+func TestTheOperatorUsesALevelThatASealedParentNeverReaches(t *testing.T) {
+	if _, err := Run(configOf(247677018236)); err != nil {
+		t.Error(err)
+	}
+}
+
 // With this seed, one log entry requeues a failed child and leases its parent.
 func TestAParentCanBeLeasedInTheEntryThatRequeuesItsChild(t *testing.T) {
 	if _, err := Run(configOf(392257036132)); err != nil {

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -22,12 +23,36 @@ type series struct {
 	paused, parked bool
 	// waitedAt is the virtual time at which its overdue timer was last seen waiting for a worker.
 	waitedAt int64
+
+	// The simulation's only overlap policy is to skip. That queues one occurrence behind a requeued or backfilled execution, without an
+	// event, so its verdict can follow those of later ones. mayQueue means that the job has had such an execution, and queuedMS is the
+	// occurrence that is known to be queued, or 0. It is not after afterMS, and must get its verdict before the run ends.
+	mayQueue bool
+	queuedMS int64
+	job      fsm.JobRef
+}
+
+// queueNext takes the next occurrence to be queued, if that is possible by nowMS.
+func (s *series) queueNext(c *cluster, nowMS int64) {
+	if at, ok := s.next(c); ok && s.mayQueue && s.queuedMS == 0 && at <= nowMS {
+		s.queuedMS, s.afterMS = at, at
+	}
+}
+
+// readQueued is queueNext where the events cannot show whether an occurrence is queued: before a new schedule, and in a backup.
+func (s *series) readQueued(c *cluster, rows fsm.Reader) {
+	if !s.mayQueue {
+		return
+	}
+	if at, _ := s.next(c); slices.Contains(fsm.ReadJob(rows, s.job.Tenant, s.job.JobID).GetQueuedMs(), at) {
+		s.queueNext(c, at)
+	}
 }
 
 // next returns the first occurrence without a verdict; ok is false if there is none or the maximum number of runs is reached.
 func (s *series) next(c *cluster) (at int64, ok bool) {
 	limit := s.schedule.GetEvery().GetMaxRuns() + s.schedule.GetCron().GetMaxRuns()
-	if limit != 0 && s.runs >= limit {
+	if limit != 0 && (s.runs >= limit || s.runs+1 == limit && s.queuedMS != 0) {
 		return 0, false
 	}
 	return s.after(c, s.afterMS)
@@ -79,8 +104,18 @@ func (in *entry) schedules(cmd *storagev1.Command, stampMS int64, r fsm.Result) 
 // changed updates a job's series for an event that changed the job's state or schedule.
 func (in *entry) changed(ev *storagev1.Event) {
 	s, given := in.s.series[ev.JobId], in.given[jobVersion{ev.JobId, ev.Incarnation, ev.JobVersion}]
+	isExtraRun := ev.Type == storagev1.EventType_EVENT_TYPE_REQUEUED || ev.Kind == storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL
+	if s != nil && isExtraRun && in.level >= fsm.SafeDefaultsLevel {
+		s.mayQueue, s.job = true, fsm.JobRef{Tenant: ev.Tenant, JobID: ev.JobId}
+	}
+	if s != nil && given != nil {
+		s.readQueued(in.c, in.rows)
+	}
 	switch ev.Type {
 	case storagev1.EventType_EVENT_TYPE_JOB_DELETED:
+		if s != nil && s.queuedMS != 0 {
+			in.c.fail("S4: shard %d: %s was deleted without a verdict on %d", in.shard, ev.JobId, s.queuedMS)
+		}
 		delete(in.s.series, ev.JobId)
 		return
 	case storagev1.EventType_EVENT_TYPE_JOB_EXHAUSTED:
@@ -89,6 +124,7 @@ func (in *entry) changed(ev *storagev1.Event) {
 		}
 		// An update may exhaust the job under its new schedule. This event then precedes the event for the update.
 		s.reschedule(in.c, given, in.stampMS)
+		s.queueNext(in.c, in.stampMS)
 		if at, ok := s.next(in.c); ok {
 			in.c.fail("S4: shard %d: %s is exhausted, and fires at %d", in.shard, ev.JobId, at)
 		}
@@ -174,13 +210,22 @@ func (in *entry) passed(ev *storagev1.Event) {
 	if s == nil || s.incarnation != ev.Incarnation {
 		return
 	}
-	if at, ok := s.after(in.c, ev.NominalMs-1); ok && at == ev.NominalMs { // otherwise the time is excluded from the schedule
+	isQueued := ev.NominalMs == s.queuedMS
+	if isQueued && in.s.quarantined {
+		s.runs++ // a release does not give the run back
+	}
+	if at, ok := s.after(in.c, ev.NominalMs-1); isQueued || ok && at == ev.NominalMs { // otherwise the schedule excludes the time
 		in.verdict(s, ev.JobId, ev.NominalMs, ev.ToMs, ev.Count)
 	}
 }
 
 // verdict checks that from..to are the next count occurrences without a verdict, and marks them as decided.
 func (in *entry) verdict(s *series, jobID string, from, to int64, count uint64) {
+	if from == s.queuedMS && count == 1 {
+		s.queuedMS = 0
+		return
+	}
+	s.queueNext(in.c, from-1)
 	first, ok := s.next(in.c)
 	last := first
 	for n := uint64(1); ok && n < count; n++ {
@@ -201,7 +246,9 @@ func (m *model) overdue(shard uint32, beforeMS int64, waiting map[string]bool) {
 		}
 		// A cron job that has waited beyond its horizon needs a moment to get the next one.
 		hasWaited := m.c.now-s.waitedAt < second
-		if at, ok := s.next(m.c); ok && !s.paused && !s.parked && !hasWaited && at < beforeMS {
+		assumed := *s
+		assumed.queueNext(m.c, beforeMS)
+		if at, ok := assumed.next(m.c); ok && !s.paused && !s.parked && !hasWaited && at < beforeMS {
 			m.c.fail("S4: shard %d: %s has no verdict on %d, which fell due before %d", shard, id, at, beforeMS)
 		}
 	}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -213,5 +214,64 @@ func TestTheFailedChildOfAParentThatIsOverRunsAgainOnlyIfItIsDetached(t *testing
 			r.report(r.leaseOnly(), "final", 0)
 			r.requeueByID(ExecutionID(ship)) // it stays detached
 		})
+	}
+}
+
+// parentsWithRequeuedChildren returns the leases of parents, each of which has had its failed children requeued during the attempt.
+func parentsWithRequeuedChildren(t *testing.T, parents, children int) (durableShard, []*storagev1.Execution) {
+	t.Helper()
+	r := durableShard{newOrderingShard(t)}
+	for _, id := range entryNames("order", parents) {
+		r.createJob(id, &storagev1.Schedule{}, nil)
+	}
+	leases := r.leaseAll()
+	for _, e := range leases {
+		r.writeEach(e, entryNames("child", children), durableChild)
+		r.must(completeAll(r.leaseAll(), storagev1.Outcome_OUTCOME_FAILED_FINAL))
+	}
+	r.runTask(storagev1.TaskKind_TASK_KIND_REQUEUE_DEAD, &storagev1.Filter{})
+	return r, leases
+}
+
+// releaseUntilRejoined releases the parents in one entry, and again those that are still asked to suspend. It returns how many each entry
+// has released.
+func (r durableShard) releaseUntilRejoined(parents []*storagev1.Execution) (released []int) {
+	r.t.Helper()
+	for len(parents) > 0 {
+		if len(released) == 10 {
+			r.t.Fatalf("the entries released %v parents, and some are still asked to suspend", released)
+		}
+		released = append(released, len(parents))
+		r.must(completeAll(parents, storagev1.Outcome_OUTCOME_RELEASED))
+		claim := &storagev1.Claim{ClaimId: "c", Worker: "w", LeaseMs: bound.HourMS}
+		for _, e := range parents {
+			_, key, _ := Find(r.s, ExecutionID(e))
+			claim.Picks = append(claim.Picks, key)
+		}
+		parents = slices.DeleteFunc(r.must(&storagev1.Command{Claim: claim}).Leases, func(e *storagev1.Execution) bool {
+			if ReadAwaitedEntries(r.s, e, nil, r.now).Status.MustSuspend {
+				return false
+			}
+			r.write(e, durableChild("child0"), "pending")
+			return true
+		})
+	}
+	return released
+}
+
+func TestOneEntryRejoinsABoundedNumberOfChildren(t *testing.T) {
+	const fit = MaxBatch / bound.MaxRequeuedChildren
+	r, parents := parentsWithRequeuedChildren(t, fit+2, bound.MaxRequeuedChildren)
+	if got, want := r.releaseUntilRejoined(parents), []int{fit + 2, 2}; !slices.Equal(got, want) {
+		t.Errorf("the entries released %v parents, want %v", got, want)
+	}
+}
+
+func TestOneEntryDoesNotScanTheLeasesForEveryParent(t *testing.T) {
+	const n = 120 // each scan reads at least n leases, and n*n exceeds bound.MaxFindRows
+	r, parents := parentsWithRequeuedChildren(t, n, 1)
+	r.leaseAll()
+	if got := r.releaseUntilRejoined(parents); len(got) < 2 {
+		t.Errorf("the entries released %v parents, want some to be left for a later one", got)
 	}
 }

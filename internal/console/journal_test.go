@@ -27,10 +27,14 @@ type visitor struct {
 	page    string
 }
 
+func newVisitor(t *testing.T) *visitor {
+	jar, _ := cookiejar.New(nil) // it never fails
+	return &visitor{Server: clienttest.Start(t), t: t, browser: &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}}
+}
+
 // visitOrder runs the job order-42 with a handler, and opens its page.
 func visitOrder(t *testing.T, handler func(context.Context) error) *visitor {
-	jar, _ := cookiejar.New(nil) // it never fails
-	v := &visitor{Server: clienttest.Start(t), t: t, browser: &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}}
+	v := newVisitor(t)
 	config := client.WorkerConfig{Queues: []string{"default"}, Logger: slog.New(slog.DiscardHandler)}
 	v.Work(config, func(ctx context.Context, _ *client.Execution) ([]byte, error) { return nil, handler(ctx) })
 	if _, err := v.Client().Create(t.Context(), client.Job{ID: "order-42", Retry: &client.RetryPolicy{MaxAttempts: 1}}); err != nil {

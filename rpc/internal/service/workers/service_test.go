@@ -37,3 +37,20 @@ func TestAClaimHasWaitedUntilItsOldestLeaseWasGranted(t *testing.T) {
 		})
 	}
 }
+
+func TestAnUndeliveredClaimKeepsTheLeasesThatMayStartOnlyOnce(t *testing.T) {
+	attempts := func(n uint32) *storagev1.RetryPolicy { return &storagev1.RetryPolicy{MaxAttempts: n} }
+	for name, test := range map[string]struct {
+		template   *storagev1.Template
+		isReleased bool
+	}{
+		"two attempts":                     {&storagev1.Template{SafeDefaults: true, Retry: attempts(2)}, true},
+		"one attempt":                      {&storagev1.Template{SafeDefaults: true, Retry: attempts(1)}, false},
+		"one attempt, with older defaults": {&storagev1.Template{Retry: attempts(1)}, true},
+		"at most once":                     {&storagev1.Template{AtMostOnce: true}, false},
+	} {
+		if got := len(repeatable([]*storagev1.Execution{{Template: test.template}})) == 1; got != test.isReleased {
+			t.Errorf("%s: the lease is released: %t, want %t", name, got, test.isReleased)
+		}
+	}
+}

@@ -78,6 +78,7 @@ var jobOperations = []jobOperation{
 var kindExceptions = []kindException{
 	{flag: "--sequence-key", in: "update queue|requeue elsewhere|trigger|edit and apply", refuses: "sequence"},
 	{flag: "--steps-file", in: "requeue elsewhere", refuses: "workflow"},
+	{flag: "--debounce-key", in: "requeue elsewhere", refuses: "its key would not apply"},
 	{flag: "--(unique|debounce)-key", in: "update queue|trigger", refuses: "its key would not apply"},
 	{flag: "--(unique|debounce)-key", in: "edit and apply", refuses: "its key would not apply", warns: "will have no key"},
 	{flag: "--(unique|debounce)-key", in: "export", warns: "will have no key"},

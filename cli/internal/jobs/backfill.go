@@ -21,8 +21,8 @@ func backfillCommand() *cmd.Command {
 	return &cmd.Command{
 		Name: "backfill", Usage: "Run a job's occurrences for a past time range", ArgsUsage: "ID",
 		Description: "Creates one execution for each scheduled time in the range, whether or not that occurrence has already run.\n" +
-			"The job's regular schedule is not affected. Repeating the command with the same --id reports the progress and\n" +
-			"creates no duplicates.",
+			"If the job has an overlap policy, they run one at a time. Repeating the command with the same --id reports\n" +
+			"the progress and creates no duplicates.",
 		Examples: `# Run the occurrences of one week, one at a time.
 			carillon jobs backfill report --id week-10 --from 2026-03-02 --to 2026-03-08 --overlap queue-all`,
 		Flags: append([]flags.Flag{

@@ -111,7 +111,8 @@ const (
 	ExecutionState_EXECUTION_STATE_EXPIRED ExecutionState = 8
 	// Final: skipped by the job's catch-up policy, or by the release of a restored cluster.
 	ExecutionState_EXECUTION_STATE_SKIPPED ExecutionState = 9
-	// Due, but waiting for an earlier job of its sequence or debounce key; see blocked_by.
+	// Due, but waiting for an earlier job of its sequence or debounce key; see blocked_by. A backfilled or requeued execution
+	// can also wait for another execution of its own job; see Overlap.
 	ExecutionState_EXECUTION_STATE_BLOCKED ExecutionState = -1
 	// A workflow run whose steps have not all finished. It is never leased.
 	ExecutionState_EXECUTION_STATE_RUNNING ExecutionState = -2
@@ -699,7 +700,7 @@ type Execution struct {
 	HasLogs bool `protobuf:"varint,40,opt,name=has_logs,json=hasLogs,proto3" json:"has_logs,omitempty"`
 	// The job's sequence key, if it has one.
 	SequenceKey string `protobuf:"bytes,41,opt,name=sequence_key,json=sequenceKey,proto3" json:"sequence_key,omitempty"`
-	// The id of the first job of the sequence, or of the previous job of the debounce key. Set while BLOCKED.
+	// The id of the first job of the sequence, or of the previous job of the debounce key. Set while BLOCKED by another job.
 	BlockedBy string `protobuf:"bytes,42,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
 	// The number of jobs that wait for this one in its sequence, whether or not they are due, up to the next dead letter. Counting
 	// stops at 10,000. GetExecution sets it for the head of a sequence and for dead letters, and ListExecutions for dead letters.

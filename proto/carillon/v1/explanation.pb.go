@@ -56,7 +56,7 @@ const (
 	Reason_REASON_WORKERS_BUSY Reason = 13
 	// An execution is waiting for its next attempt, after a failure or a snooze.
 	Reason_REASON_BACKOFF Reason = 14
-	// The overlap policy has queued or skipped an occurrence.
+	// The overlap policy has queued or skipped an occurrence, or blocks a backfilled or requeued execution.
 	Reason_REASON_OVERLAP Reason = 15
 	// Missed occurrences are being started at the job's catch-up rate.
 	Reason_REASON_CATCHING_UP Reason = 16

@@ -197,7 +197,8 @@ func (Repeat) EnumDescriptor() ([]byte, []int) {
 // Overlap is the concurrency policy of a recurring job. It applies when an occurrence falls due while an earlier one is
 // still ready, running or waiting for a retry. Unless the policy is OVERLAP_ALLOW, a trigger is refused meanwhile, a triggered
 // execution blocks like a scheduled one, and so does a running execution of a deleted job with the same id. Backfills and requeued dead
-// letters neither block others nor are blocked.
+// letters are then BLOCKED, and run one at a time. An occurrence that falls due during one of them waits for it, even with OVERLAP_SKIP,
+// and does not cancel it. For a job that was created by version 0.5.0 or earlier, they neither block others nor are blocked.
 type Overlap int32
 
 const (

@@ -2438,7 +2438,7 @@ type BackfillJobRequest struct {
 	// The end of the range, inclusive, which must not be in the future. Either this or to_local is required.
 	To *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
 	// OVERLAP_ALLOW (the default) runs the occurrences concurrently, and OVERLAP_QUEUE_ALL runs them one after another.
-	// The job's own overlap policy does not apply, and backfilled and scheduled occurrences never block each other.
+	// If the job's own overlap policy is not OVERLAP_ALLOW, they run one at a time in either case; see Overlap.
 	Overlap Overlap `protobuf:"varint,5,opt,name=overlap,proto3,enum=carillon.v1.Overlap" json:"overlap,omitempty"`
 	// A safety check: the request is rejected if the range has more occurrences than this. At most 100,000, or 1,000 with
 	// OVERLAP_QUEUE_ALL. Default: 1,000.

@@ -140,18 +140,25 @@ func TestASnoozeOrAPanicIsNotCompensated(t *testing.T) {
 	}
 }
 
-func TestARefundWaitsForTheChargeWhileAnotherBranchGoesOn(t *testing.T) {
+// stepAfter runs a durable step that notes its name when ready is closed, and later than another step would need to begin.
+func (f *fixture) stepAfter(ctx context.Context, name string, ready chan struct{}) error {
+	return errorOf(durable.Run(ctx, name, func(context.Context) (int, error) {
+		<-ready
+		for range 30 {
+			f.must(f.Client().GetJob(f.t.Context(), &carillonv1.GetJobRequest{Id: "parent"}))
+		}
+		f.note(name)
+		return 0, nil
+	}))
+}
+
+func TestARefundWaitsForAChargeThatAnotherBranchCallsDirectlyAfterAStep(t *testing.T) {
 	f := start(t)
 	f.work(func(ctx context.Context) error {
-		isRefunding, isMailed := make(chan struct{}), make(chan struct{})
-		after := func(ctx context.Context, name string, ready chan struct{}) error {
-			return errorOf(durable.Run(ctx, name, func(context.Context) (int, error) { <-ready; f.note(name); return 0, nil }))
-		}
+		isRefunding := make(chan struct{})
 		return durable.Parallel(ctx,
-			func(ctx context.Context) error { return after(ctx, "charge", isMailed) },
 			func(ctx context.Context) error {
-				defer close(isMailed)
-				return errors.Join(after(ctx, "render", isRefunding), f.step(ctx, "mail"))
+				return errors.Join(f.stepAfter(ctx, "authorize", isRefunding), f.stepAfter(ctx, "charge", isRefunding))
 			},
 			func(ctx context.Context) error {
 				_ = failToSend(ctx)
@@ -160,7 +167,20 @@ func TestARefundWaitsForTheChargeWhileAnotherBranchGoesOn(t *testing.T) {
 			})
 	})
 	f.Advance(time.Hour)
-	f.expectEvents("render", "mail", "charge", "refund")
+	f.expectEvents("authorize", "charge", "refund")
+}
+
+func TestARefundWaitsForTheChargeAlthoughAnotherBranchHasReceivedTheFailure(t *testing.T) {
+	f := start(t)
+	f.work(func(ctx context.Context) error {
+		hasFailed := make(chan struct{})
+		return durable.Parallel(ctx,
+			func(ctx context.Context) error { return f.stepAfter(ctx, "charge", hasFailed) },
+			func(ctx context.Context) error { _ = failToSend(ctx); close(hasFailed); return nil },
+			func(ctx context.Context) error { <-hasFailed; return f.step(ctx, "refund") })
+	})
+	f.Advance(time.Hour)
+	f.expectEvents("charge", "refund")
 }
 
 func TestAnOldJournalReplaysTheBranchThatItTook(t *testing.T) {

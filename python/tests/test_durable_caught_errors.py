@@ -335,26 +335,53 @@ def test_a_snooze_is_not_compensated(app, carillon_server):
     assert shop.calls == ["ship"]
 
 
-def test_a_refund_waits_for_the_charge_while_another_branch_goes_on(app, work):
+def test_a_refund_waits_for_a_charge_that_another_branch_calls_directly_after_a_step(app, work):
     effects = []
 
     @app.task
     async def order():
-        job, is_refunding, is_mailed = current(), asyncio.Event(), asyncio.Event()
+        job, is_refunding = current(), asyncio.Event()
 
         async def charge():
-            await is_mailed.wait()
+            await ordinary_work(app)
             effects.append("charge")
 
-        async def notify():
-            await job.run_async("render", is_refunding.wait)
-            await job.run_async("mail", is_mailed.set)
+        async def pay():
+            await job.run_async("authorize", is_refunding.wait)
+            await job.run_async("charge", charge)
 
         try:
-            await asyncio.gather(job.run_async("charge", charge), notify(), job.run_async("reserve", Shop().ship))
+            await asyncio.gather(pay(), job.run_async("reserve", Shop().ship))
         except OutOfStock:
             is_refunding.set()
             await job.run_async("refund", effects.append, "refund")
+
+    work(app)
+    order.enqueue().result(HANG)
+    assert effects == ["charge", "refund"]
+
+
+def test_a_refund_waits_for_the_charge_although_its_branch_was_in_another_step_at_the_failure(app, work):
+    effects = []
+
+    @app.task
+    async def order():
+        job, has_failed, is_refunding = current(), asyncio.Event(), asyncio.Event()
+
+        async def charge():
+            await is_refunding.wait()
+            await ordinary_work(app)
+            effects.append("charge")
+
+        async def deliver():
+            reservation = asyncio.create_task(job.run_async("reserve", Shop().ship))
+            reservation.add_done_callback(lambda _: has_failed.set())
+            await job.run_async("render", has_failed.wait)
+            if reservation.exception():
+                is_refunding.set()
+                await job.run_async("refund", effects.append, "refund")
+
+        await asyncio.gather(job.run_async("charge", charge), deliver())
 
     work(app)
     order.enqueue().result(HANG)

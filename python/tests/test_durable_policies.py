@@ -170,7 +170,8 @@ def test_a_subprocess_that_dies_just_before_the_stop_is_no_failure_of_the_step(a
     def order():
         current().with_policy(max_attempts=1).run("ship", ship)
 
-    worker, job = work(app, concurrency=1, grace=3600), order.enqueue()
+    worker = work(app, concurrency=1, grace=3600)
+    job = order.enqueue()
     eventually(lambda: outcomes_of(app.client, job) == ["released"])
     assert job.journal() == []
 

@@ -159,15 +159,48 @@ test("a snooze is not compensated", async (t) => {
   assert.deepEqual([await resultNow(job), ran], [true, []]);
 });
 
-test("a refund waits for the charge while another branch goes on", async (t) => {
+/** Takes longer than a step would need to begin. */
+async function takeTime(e: Execution): Promise<void> {
+  for (let i = 0; i < 10; i++) {
+    await client.executions.getExecution({ id: e.id });
+  }
+}
+
+test("a refund waits for a charge that another branch calls directly after a step", async (t) => {
   const { ran, ship, refund } = shop();
-  const [refunding, mailed] = [gate(), gate()];
+  const refunding = gate();
   const body: Body = (e) => {
-    const charge = e.run("charge", () => mailed.opened.then(() => ran.push("charge")));
-    const notify = e.run("render", () => refunding.opened).then(() => e.run("mail", mailed.open));
-    return Promise.all([charge, notify, ship(e)]).catch(() => (refunding.open(), refund(e)));
+    const pay = e.run("authorize", () => refunding.opened).then(() => e.run("charge", () => takeTime(e).then(() => ran.push("charge"))));
+    return Promise.all([pay, ship(e)]).catch(() => (refunding.open(), refund(e)));
   };
   await launch(t, routesOf(body));
+  assert.deepEqual(ran, ["ship", "charge", "refund"]);
+});
+
+test("a refund waits for the charge although a sibling's success has resumed it", async (t) => {
+  const { ran, ship, refund } = shop();
+  const [failed, refunding] = [gate(), gate()];
+  const body: Body = async (e) => {
+    const charge = e.run("charge", () => refunding.opened.then(() => takeTime(e)).then(() => ran.push("charge")));
+    await Promise.allSettled([ship(e).finally(failed.open), e.run("render", () => failed.opened)]);
+    refunding.open();
+    await Promise.all([charge, refund(e)]);
+  };
+  await launch(t, routesOf(body));
+  assert.deepEqual(ran, ["ship", "charge", "refund"]);
+});
+
+test("a refund waits for the retries of the charge although a sleep has resumed it", async (t) => {
+  const { ran, ship, refund } = shop();
+  let charges = 0;
+  const body: Body = async (e) => {
+    const charge = e.run("charge", () => (++charges > 1 ? ran.push("charge") : Promise.reject(new Error("down"))), {
+      initialBackoffMs: 60_000,
+    });
+    await Promise.all([charge, Promise.allSettled([ship(e), e.sleep("pause", 1000)]).then(() => refund(e))]);
+  };
+  await launch(t, routesOf(body));
+  await server.advance(day);
   assert.deepEqual(ran, ["ship", "charge", "refund"]);
 });
 

@@ -50,7 +50,7 @@ type Call struct {
 	// follows has the unrecorded errors that it may be a reaction to, and receivedOrder is the attempt's when it began.
 	follows       []*stepError
 	receivedOrder uint32
-	// isDeferred is set while it follows a failure and waits for the steps in progress.
+	// isDeferred is set while it may be a reaction to a failure, and waits until no step is in progress.
 	isDeferred, hasAwaitedReplay bool
 	// lacksPolicy is set for a step without one, and unrecorded once its function has failed.
 	lacksPolicy bool

@@ -12,8 +12,9 @@ import (
 // The error of a step without a policy is not recorded at once, because the job's next attempt must call the function again if the handler
 // returns it. It is recorded before any call that may be a reaction to it, together with its place among the outcomes.
 //
-// After any failure, such a step or child also waits for the steps that are in progress, so that a compensation cannot overtake what it
-// undoes. Calls that must wait for either reason are withheld, and openGates lets them begin.
+// After any failure, no step or child begins until the steps that were in progress have ended, so that a compensation cannot overtake what
+// it undoes. That includes other branches, which may learn of the failure through a channel. Those then continue first, and a call that
+// may be a reaction also waits for their steps. Calls that must wait for any of these reasons are withheld, and openGates lets them begin.
 
 // failureState is what an attempt remembers of the failures that the handler has received.
 type failureState struct {
@@ -25,6 +26,8 @@ type failureState struct {
 	lastOrder, lastTie uint32
 	// failedTries counts those errors by the name that the handler gave to the step.
 	failedTries map[string]int
+	// earlierSteps has the steps that were in progress at the latest failure, as long as any of them still is.
+	earlierSteps map[*Call]bool
 	// deferring has the audiences of all failures since no step was last in progress.
 	deferring []audience
 	// panicked has the audiences of the functions that have panicked. A panic cannot be replayed.
@@ -71,6 +74,12 @@ func (c *Call) noteFailure() {
 	a := c.attempt
 	a.cancel.hasSeenFailure = true
 	a.failures.deferring = append(a.failures.deferring, c.audience())
+	a.failures.earlierSteps = map[*Call]bool{}
+	for _, other := range slices.Concat(a.blocked, a.suspended) {
+		if other.blocksCompensation() && !other.isWithheld {
+			a.failures.earlierSteps[other] = true
+		}
+	}
 	if c.own != nil {
 		c.own.failedAfter = a.begun
 	}
@@ -113,7 +122,8 @@ func (c *Call) failWith(e *stepError) error {
 // isGated reports whether a call without an entry must wait for openGates.
 func (c *Call) isGated() bool {
 	a := c.attempt
-	return c.isDeferred || len(a.guesses.errors) > 0 || a.failures.writing > 0 || len(c.dueErrors()) > 0 || c.mayBeCancelledByReplay() ||
+	awaitsSteps := c.isDeferred || !c.isWait && len(a.failures.earlierSteps) > 0
+	return awaitsSteps || len(a.guesses.errors) > 0 || a.failures.writing > 0 || len(c.dueErrors()) > 0 || c.mayBeCancelledByReplay() ||
 		len(c.suspects()) > 0
 }
 
@@ -140,7 +150,11 @@ func (a *Attempt) openGates() bool {
 	if a.failures.writing > 0 || a.halt() != nil {
 		return true
 	}
-	if !slices.ContainsFunc(slices.Concat(a.blocked, a.suspended), (*Call).blocksCompensation) {
+	steps := slices.DeleteFunc(slices.Concat(a.blocked, a.suspended), func(c *Call) bool { return !c.blocksCompensation() })
+	if !slices.ContainsFunc(steps, func(c *Call) bool { return a.failures.earlierSteps[c] }) {
+		a.failures.earlierSteps = nil
+	}
+	if len(steps) == 0 {
 		a.failures.deferring = nil
 		for _, c := range gated {
 			c.isDeferred = false

@@ -16,8 +16,9 @@ const orderStep = 1 / 4096;
  * The error of a step without a policy is not recorded at once, because the job's next attempt must call the function again if the handler
  * does not catch it. Once it has been read, it is recorded before any later call begins, with its place among the outcomes.
  *
- * After any failure, the next step also waits for the steps that are in progress, so that a compensation cannot overtake what it undoes. A
- * call with which a branch continues directly after its own success is a bystander, and does not wait.
+ * After any failure, no step or child begins until the steps that were in progress have ended, so that a compensation cannot overtake what
+ * it undoes. A call that directly follows a success is a bystander. It waits too, because it may follow `Promise.allSettled`. The
+ * bystanders then begin first, and the other calls also wait for their steps.
  */
 export class Gates {
   /** Whether the handler has thrown, although its middleware may still be running. */
@@ -29,6 +30,8 @@ export class Gates {
   /** The same after their writes have begun. */
   readonly recorded: StepError[] = [];
   readonly #guesses: Guesses;
+  /** The steps that were in progress at the latest failure, as long as any of them still is. */
+  #earlierSteps = new Set<Request>();
   #isDeferring = false;
   #writes = 0;
   #lastOrder = 0;
@@ -60,14 +63,17 @@ export class Gates {
 
   /** Reports whether a request without an entry must wait for `open`. */
   stops(request: Request): boolean {
-    const isDeferred = request.followsFailure && !request.isWait;
+    const isDeferred = (request.followsFailure || this.#earlierSteps.size > 0) && !request.isWait;
     const hasDueErrors = this.isWriting || request.follows.some((error) => this.unrecorded.has(error));
     return isDeferred || hasDueErrors || this.#guesses.errors.length > 0 || this.#guesses.suspectsFor(request).length > 0;
   }
 
-  noteReleased(request: Request): void {
+  noteReleased(request: Request, others: Iterable<Request>): void {
     this.#confirmGuesses([request]);
-    this.#isDeferring ||= request.hasFailed;
+    if (request.hasFailed) {
+      this.#isDeferring = true;
+      this.#earlierSteps = new Set([...others].filter(({ demand, isWithheld }) => demand.kind === "step" && !isWithheld));
+    }
     this.isBystanderRunning = !request.hasFailed && !request.followsFailure && !(this.#isDeferring && this.calls.hasUnnoticedError);
     if (request.stepError) {
       this.unrecorded.add(request.stepError);
@@ -90,6 +96,9 @@ export class Gates {
     this.#record(reacting.flatMap(({ follows }) => follows));
     if (this.isWriting) {
       return undefined;
+    }
+    if (!unheld.some((request) => this.#earlierSteps.has(request))) {
+      this.#earlierSteps.clear();
     }
     const isInProgress = (request: Request) => !request.isWithheld || (!request.followsFailure && withheld.includes(request));
     if (!unheld.some((request) => request.demand.kind === "step" && isInProgress(request))) {

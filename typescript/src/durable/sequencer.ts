@@ -192,7 +192,7 @@ export class Sequencer {
     this.#requests.delete(request);
     this.#requests.forEach((other) => (other.wasOvertaken = true));
     this.#cancellation.hasSeenFailure ||= request.hasFailed;
-    this.gates.noteReleased(request);
+    this.gates.noteReleased(request, this.#requests);
     if (request.stepError) {
       request.demand.onStepError?.(request.stepError.copy);
     }

@@ -3,8 +3,9 @@
 The error of a step without a policy is not recorded at once, because the job's next attempt must call the function again if the task does
 not catch it. It is recorded before any call that may be a reaction to it, together with its place among the outcomes.
 
-After any failure, the next step also waits for the steps that are in progress, so that a compensation cannot overtake what it undoes. The
-other branches that were at work at the failure are bystanders. They continue as usual, and that step waits for their ordinary work too.
+After any failure, every new step or child waits for the steps that were in progress, so that a compensation cannot overtake what it undoes.
+The other branches that were at work at the failure are bystanders. They wait too, because they may read the error from a task or a variable.
+The bystanders then continue first, and the calls of other branches are deferred until their steps and their ordinary work have ended.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ class Failures:
         self.unrecorded: list[StepError] = []
         """The errors that the task has received, and whose writes have not begun."""
         self._bystanders: set[object] | None = None  # None unless steps must wait
+        self._earlier_steps: set[Request] = set()  # those in progress at the latest failure, as long as any of them still is
         self._max_pause = max_pause
         self._paused = 0.0
         self._pause_began: float | None = None
@@ -32,6 +34,7 @@ class Failures:
         queued = request.error.bystanders if request.error else set()
         bystanders = {*(other.branch for other in others), *activity.busy, *queued} - {None, request.branch}
         self._bystanders = bystanders if self._bystanders is None else self._bystanders - {request.branch}
+        self._earlier_steps = {other for other in others if other.kind == "run" and not other.is_withheld} - {request}
         if request.error:
             request.error.branch, request.error.bystanders = request.branch, bystanders
             self.unrecorded.append(request.error)
@@ -42,9 +45,14 @@ class Failures:
             self._bystanders = self._bystanders - {request.branch}
         is_effect = request.kind in ("run", "child") and request.state is State.NEW
         request.is_deferred = is_effect and self._bystanders is not None and request.branch not in self._bystanders
+        request.awaits_earlier_steps = is_effect and bool(self._earlier_steps)
 
     def blockers(self, requests: Collection[Request], activity: Activity, now: float) -> list[Request]:
-        """Returns the steps that the deferred calls must wait for. It lets those calls begin when no bystander is at work either."""
+        """Returns the steps that withheld calls must wait for. It lets the deferred calls begin when no bystander is at work either."""
+        if self._earlier_steps.isdisjoint(requests):
+            self._earlier_steps = set()
+            for request in requests:
+                request.awaits_earlier_steps = False
         if self._bystanders is None:
             return []
         if self._pause_began is not None:

@@ -79,8 +79,10 @@ class Request:
     """The highest order that the task had received when it made the call."""
     follows: list[StepError] = field(default_factory=list)
     """The unrecorded errors that the task had received by then."""
+    awaits_earlier_steps: bool = False
+    """Whether it follows a failure, and waits for the steps that were in progress then."""
     is_deferred: bool = False
-    """Whether it follows a failure, and waits for the steps that are in progress."""
+    """Whether it follows a failure, and also waits for the steps that the bystanders have called since."""
     reply: Callable[[Reply], None] = lambda reply: None
     may_compensate: bool = False
     """Whether it is a step that the task has called after it had seen a failure."""
@@ -92,6 +94,10 @@ class Request:
     def names(self) -> list[str]:
         """The entries that make up its outcome."""
         return self.children if self.kind == "results" else [self.name]
+
+    @property
+    def is_withheld(self) -> bool:
+        return self.awaits_earlier_steps or self.is_deferred
 
 
 @dataclass

@@ -406,7 +406,7 @@ class Scheduler:
         if self._failures.is_pausing:
             next_retry = now + self._recheck_delay()
         for request in unheld:
-            if request.is_deferred:
+            if request.is_withheld:
                 self._check_deferral(request, blockers, activity)
             elif request.state is State.NEW:
                 has_begun |= self._begin(request, has_room=room > 0)

@@ -4,7 +4,7 @@ The error of a step without a policy is not recorded at once, because the job's 
 not catch it. It is recorded before any call that may be a reaction to it, together with its place among the outcomes.
 
 After any failure, every new step or child waits for the steps that were in progress, so that a compensation cannot overtake what it undoes.
-The other branches that were at work at the failure are bystanders. They wait too, because they may read the error from a task or a variable.
+The other branches that were at work at the failure are bystanders. They wait too, because they may read the error from another task.
 The bystanders then continue first, and the calls of other branches are deferred until their steps and their ordinary work have ended.
 """
 

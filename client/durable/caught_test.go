@@ -193,7 +193,9 @@ func TestAnOldJournalReplaysTheBranchThatItTook(t *testing.T) {
 		"any error":  {"refund", "SUCCEEDED", isAny, nil},
 		"errors.Is":  {"refund", "SUCCEEDED", func(err error) bool { return errors.Is(err, errNoCourier) }, nil},
 		"errors.As":  {"refund", "SUCCEEDED", func(err error) bool { return errors.As(err, new(*outOfStock)) }, nil},
+		"message":    {"refund", "DEAD", func(err error) bool { return strings.Contains(err.Error(), "stock") }, nil},
 		"added step": {"bill", "SUCCEEDED", isAny, []string{"ship"}},
+		"formatted":  {"bill", "SUCCEEDED", func(err error) bool { return fmt.Errorf("%w", errors.Join(err)) == nil }, []string{"ship"}},
 		"lost field": {"refund", "DEAD", func(err error) bool { e, ok := errors.AsType[*outOfStock](err); return ok && e.sku == "tea" }, nil},
 	}
 	for name, c := range cases {

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import errno
 import json
+import logging
 import subprocess
 import sys
 import threading
@@ -473,7 +474,8 @@ def test_a_step_that_was_added_before_the_entries_of_an_old_journal_runs_once(af
         try:
             job.run("ship", shop.ship)
             job.run("bill", int)
-        except Exception:
+        except Exception as error:
+            logging.getLogger("shop").exception("cannot ship: %s", error)
             job.run("refund", shop.refund)
             raise
         job.sleep("settle", 60)
@@ -489,6 +491,30 @@ def test_a_step_does_not_run_if_only_its_lost_error_could_explain_an_old_journal
             job.run("ship", shop.ship)
         except OutOfStock as error:
             if getattr(error, "sku", "") != "tea":
+                raise
+            job.run("refund", shop.refund)
+
+    with pytest.raises(carillon.JobFailed, match=r"'ship' was not run.*'refund'.*give it a policy"):
+        after_old_sdk("refund", order).result(0)
+    assert shop.calls == []
+
+
+ERROR_TESTS = {
+    "message": lambda error: "tea" in str(error),
+    "attribute": lambda error: getattr(error, "sku", "") == "tea",
+    "class": lambda error: isinstance(error, OutOfStock),
+}
+
+
+@pytest.mark.parametrize("tested", ERROR_TESTS)
+def test_a_step_does_not_run_after_an_old_refund_if_the_task_examines_any_error(after_old_sdk, tested):
+    shop = Shop(failures=0)
+
+    def order(job):
+        try:
+            job.run("ship", shop.ship)
+        except Exception as error:
+            if not ERROR_TESTS[tested](error):
                 raise
             job.run("refund", shop.refund)
 

@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"path"
 	"reflect"
+	"runtime"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/carillon-scheduler/carillon/client/internal/errcopy"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -16,6 +19,9 @@ import (
 
 // tiesPerOrder is more than the number of errors that fit into a journal.
 const tiesPerOrder = 4096
+
+// clientPath is the import path of package client.
+var clientPath = path.Dir(path.Dir(reflect.TypeFor[details]().PkgPath()))
 
 // details is JournalFailure.details. All SDKs share Order, whose fraction places the error between two orders of the journal.
 type details struct {
@@ -35,6 +41,8 @@ type stepError struct {
 	isCancellation bool
 	// isGuess is set if the function was not called; see guesses.go.
 	isGuess bool
+	// wasRead is set once the handler has read the message of a guess.
+	wasRead atomic.Bool
 	audience
 
 	// mu guards the rest, and may be locked under the attempt's mutex.
@@ -47,7 +55,20 @@ type stepError struct {
 	refusal error
 }
 
-func (e *stepError) Error() string { return e.description.Message }
+func (e *stepError) Error() string {
+	if e.isGuess {
+		if pc, _, _, _ := runtime.Caller(1); !isLibrary(runtime.FuncForPC(pc).Name()) {
+			e.wasRead.Store(true)
+		}
+	}
+	return e.description.Message
+}
+
+// isLibrary reports whether the named function only wraps, prints or reports an error, and does not choose the handler's branch.
+func isLibrary(function string) bool {
+	prefixes := []string{"fmt.", "errors.", "log/slog.", clientPath + ".", clientPath + "/durable.", clientPath + "/internal/"}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(function, prefix) })
+}
 
 func (e *stepError) Unwrap() error {
 	e.mu.Lock()
@@ -109,8 +130,7 @@ func (e *stepError) As(target any) bool {
 
 // isOwnType reports whether t is an error of package durable, which no function returns.
 func isOwnType(t reflect.Type) bool {
-	client := path.Dir(path.Dir(reflect.TypeFor[stepError]().PkgPath()))
-	return t.Kind() == reflect.Pointer && t.Elem().PkgPath() == client+"/durable"
+	return t.Kind() == reflect.Pointer && t.Elem().PkgPath() == clientPath+"/durable"
 }
 
 // seal fixes the description, and returns the item that records it.
@@ -136,7 +156,7 @@ func (e *stepError) reveal() {
 func (e *stepError) wasTested() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return len(e.description.Links) > 0
+	return len(e.description.Links) > 0 || e.wasRead.Load()
 }
 
 // recordedError returns the error in the entry of a step without a policy, or nil. Its description is nil if another SDK recorded it.

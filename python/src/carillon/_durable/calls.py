@@ -311,6 +311,7 @@ class Call:
         frames += [frame for found in self._journal.loops.copy().values() for frame in found.frames()]
         copy = copies.build(description := guesses.describe_unknown_error(frames))
         self._request.error = StepError(self._request.name, description, copy, _ONE_TRY.failure(1, copy), is_guess=True)
+        guesses.watch_reads(self._request.error)
         return {}
 
     def _is_stopped(self) -> bool:

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import builtins
 import dis
+import sys
+import traceback
 import types
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from .._wire import Message
 from ..errors import Cancelled, JobFailed, StepFailed
@@ -24,6 +26,8 @@ _MATCHES = ("CHECK_EXC_MATCH", "CHECK_EG_MATCH", "JUMP_IF_NOT_EXC_MATCH")
 _BOUNDARIES = ("PUSH_EXC_INFO", "DUP_TOP", "POP_TOP", "STORE_", "RETURN_", "RAISE_", "RERAISE", *_MATCHES)
 """The instructions that end a statement or begin an except clause."""
 _NOT_FROM_FUNCTIONS = (Exception, Cancelled, JobFailed, StepFailed)
+_LIBRARIES = ("carillon", "asyncio", "concurrent", "threading", "contextlib", "traceback")
+"""The packages that pass an error on or print it, but do not choose the task's branch."""
 
 
 class _Unresolved(Exception):
@@ -58,7 +62,7 @@ class Guesses:
 
     def doubt(self) -> str:
         """Returns why a guess that the task has not confirmed may still be right, or else the empty string."""
-        step = next((error.name for error in self.errors if len(error.description["types"]) > 1), None)
+        step = next((error.name for error in self.errors if error.was_read or len(error.description["types"]) > 1), None)
         effect = next((name for name, entry in self._suspects.items() if kind_of(entry) in ("run", "child")), None)
         if step is None or effect is None:
             return ""
@@ -75,9 +79,29 @@ def describe_unknown_error(frames: Iterable[types.FrameType]) -> Message:
     return {"types": ["carillon:UnknownError", *names], "message": "an SDK up to 0.5.0 did not record this step's error"}
 
 
+def watch_reads(guess: StepError) -> None:
+    """Notes when the task examines a guess, whose class has no other instance. An isinstance that fails reads __class__."""
+
+    def watched(method: Callable[..., object]) -> Callable[..., object]:
+        def read(*args: object) -> object:
+            callers = [_package_of(frame) for frame, _ in traceback.walk_stack(sys._getframe(1))]
+            guess.was_read |= callers[0] not in _LIBRARIES and "logging" not in callers
+            return method(*args)
+
+        return read
+
+    kind = type(guess.copy)
+    for name in ("__getattribute__", "__str__", "__repr__"):
+        setattr(kind, name, watched(getattr(kind, name)))
+
+
+def _package_of(frame: types.FrameType) -> str:
+    return str(frame.f_globals.get("__name__", "")).partition(".")[0]
+
+
 def _caught_in(frame: types.FrameType) -> Iterator[type]:
     """Yields the classes in a function's except clauses. If it can also test an error with a call, it yields all that it names."""
-    if frame.f_globals.get("__name__", "").partition(".")[0] in ("carillon", "asyncio", "concurrent", "threading", "contextlib"):
+    if _package_of(frame) in _LIBRARIES:
         return
     scope = vars(builtins) | frame.f_globals | dict(frame.f_locals)
     tests_with_calls = not {"suppress", "isinstance"}.isdisjoint(frame.f_code.co_names)

@@ -45,6 +45,8 @@ class StepError:
     failure: Message = field(default_factory=dict)
     """The API's JournalFailure, without its details."""
     is_guess: bool = False
+    was_read: bool = False
+    """Whether the task has read the message or an attribute of a guess."""
     is_recorded: bool = False
     order: float = 0
     """Its place among the outcomes, which lies between two of the journal's orders."""

@@ -203,6 +203,37 @@ func TestUndeletedExtraRunsStillTakeTurns(t *testing.T) {
 	r.expectMinutes()
 }
 
+func TestAnUndeletedRunThatWasSuspendedStillBlocksItsJob(t *testing.T) {
+	for minute, start := range map[int64]func(overlapShard){
+		1:  func(r overlapShard) { r.now += bound.MinuteMS },
+		-1: func(r overlapShard) { r.backfillLast(1, false) },
+	} {
+		t.Run(fmt.Sprint("minute ", minute), func(t *testing.T) {
+			r := newOverlapShard(t, overlapSkip)
+			start(r)
+			r.suspendOn(r.leaseOnly(), durableSleep("nap", 20_000))
+			r.backfillLast(2, false)
+			parts := r.backUp()
+			r.deleteAllJobs()
+			r.undelete("RESTORED", parts...)
+			r.expectMinutes()
+			r.now += 20_000
+			r.runMinutes(minute, -2, -1)
+		})
+	}
+}
+
+func TestRepeatingThePolicySkipKeepsTheOccurrenceThatWaitsForAnExtraRun(t *testing.T) {
+	r := newOverlapShard(t, overlapSkip)
+	r.backfillLast(1, false)
+	running := r.expectMinutes(-1)[0]
+	r.now += bound.MinuteMS
+	r.expectMinutes()
+	r.setOverlap(overlapSkip)
+	r.succeedWith(running, "")
+	r.runMinutes(1)
+}
+
 // inStates returns the job's executions in some states, without the steps of workflows.
 func (r overlapShard) inStates(states ...string) []*storagev1.Execution {
 	all, _ := ListExecutions(r.s, ExecutionFilter{}, nil, 1<<20, 1<<20)

@@ -238,7 +238,7 @@ func (u *update) check() *result.Refusal {
 		return nil
 	}
 	probe := &storagev1.Job{Schedule: u.schedule, Runs: j.Runs, WatermarkMs: j.WatermarkMs, QueuedMs: j.QueuedMs}
-	if u.has("overlap") && c.Overlap == storagev1.Overlap_OVERLAP_SKIP {
+	if u.beginsToSkip() {
 		probe.QueuedMs = nil // setOverlap drops them
 	}
 	if u.schedule.Cron != nil {

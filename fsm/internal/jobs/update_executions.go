@@ -112,6 +112,12 @@ func (u *update) overlapAfter() (policy storagev1.Overlap, strict bool) {
 	return policy, strict
 }
 
+// beginsToSkip reports whether the update changes the policy to skip, which drops the queued occurrences. A job that already has
+// that policy queues one only behind an extra run, and keeps it.
+func (u *update) beginsToSkip() bool {
+	return u.has("overlap") && u.c.Overlap == storagev1.Overlap_OVERLAP_SKIP && u.j.Overlap != storagev1.Overlap_OVERLAP_SKIP
+}
+
 // overlapFinder searches for the executions that can block an occurrence. Steps can do so only if they are a deleted job's.
 func (u *update) overlapFinder() *search.Finder {
 	f := search.NewFinder(u.Tx, bound.MaxFindRows)
@@ -154,7 +160,7 @@ func (u *update) checkOverlap() *result.Refusal {
 // occurrences that no longer need to wait are started.
 func (u *update) setOverlap() {
 	j := u.j
-	wasExclusive := series.IsExclusive(j)
+	wasExclusive, beginsToSkip := series.IsExclusive(j), u.beginsToSkip()
 	j.Overlap, j.StrictOverlap = u.overlapAfter()
 	u.freesExtraRuns = wasExclusive && !series.IsExclusive(j)
 	if u.adopts {
@@ -162,7 +168,7 @@ func (u *update) setOverlap() {
 		live, _ := u.overlapFinder().Live(u.c.Tenant, u.c.JobId, bound.MaxAdoptedExecutions+3*bound.MaxOccurrences)
 		u.Scheduler.TrackLive(j, live)
 	}
-	if j.Overlap == storagev1.Overlap_OVERLAP_SKIP {
+	if beginsToSkip {
 		u.Verdicts.DropQueued(u.c.Tenant, u.c.JobId, j, series.WhySkippedOverlap)
 	}
 	u.Scheduler.StartQueued(u.c.Tenant, u.c.JobId, j)

@@ -58,7 +58,7 @@ func (rs *Restorer) apply(p *plan) {
 	}
 	rs.Status.Open(s.Tenant, s.JobId, j)
 	rs.putPayloads(p)
-	for _, m := range p.moves {
+	for _, m := range inRestoreOrder(j, p.moves) {
 		if m.action > keep {
 			rs.putExecution(p, m)
 		}
@@ -70,6 +70,22 @@ func (rs *Restorer) apply(p *plan) {
 		j.Undeletion = nil
 	}
 	rs.Tx.PutJob(keys.Job(s.Tenant, s.JobId), j)
+}
+
+// inRestoreOrder puts the active execution of an exclusive job first, so that no blocked run takes its place.
+func inRestoreOrder(j *storagev1.Job, moves []*move) []*move {
+	if !series.IsExclusive(j) {
+		return moves
+	}
+	var active, others []*move
+	for _, m := range moves {
+		if m.action == resume && m.e.Blocks {
+			active = append(active, m)
+		} else {
+			others = append(others, m)
+		}
+	}
+	return append(active, others...)
 }
 
 // putJob replaces the tombstone. Its expiry row stays, and does nothing to a job that is not deleted.
@@ -188,11 +204,15 @@ func (rs *Restorer) putExecution(p *plan, m *move) {
 func (rs *Restorer) resume(j *storagev1.Job, e *storagev1.Execution) {
 	e.FinishedMs, e.ExpiresMs, e.Restored = 0, 0, false
 	e.Tracked = e.Tracked && !series.IsOneShot(j) && e.Kind != storagev1.ExecutionKind_EXECUTION_KIND_BACKFILL // its backfill has ended
-	// An extra run that was restored first may have been admitted, so e has to wait like one.
-	if e.Blocks && series.IsExclusive(j) && len(j.LiveMs) > 0 {
-		e.ExtraRun = true
+	switch {
+	case !e.Blocks, !series.IsExclusive(j):
+		e.Blocks = e.Blocks && e.Tracked && !e.ExtraRun
+	case len(j.LiveMs) > 0: // an extra run of an earlier part may have been admitted, so e has to wait like one
+		e.Blocks, e.ExtraRun = false, true
+	default:
+		e.Tracked, j.ExtraRunIsLive = true, e.ExtraRun
 	}
-	if e.Blocks = e.Blocks && e.Tracked && !e.ExtraRun; e.Blocks {
+	if e.Blocks {
 		j.LiveMs = append(j.LiveMs, e.NominalMs)
 	}
 	rs.Executions.Sequences.Join(e)

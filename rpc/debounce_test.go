@@ -82,6 +82,7 @@ func TestTheDeadLetterOfADebouncedJobIsNotRequeuedAfterANewerJob(t *testing.T) {
 			}
 			newer := s.wantPayloads("new")[0]
 			shows(t, s.requeueTo("", old), newerID, "same debounce key")
+			shows(t, s.explain(old.JobId).String(), newerID, "cannot be requeued")
 			must(s.finish(newer, &carillonv1.Succeeded{}))
 			shows(t, s.requeueTo("", old), newerID)
 			s.passAndSweep(30 * 24 * time.Hour)

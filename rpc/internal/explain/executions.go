@@ -193,6 +193,10 @@ func (in *Input) dead(e *storagev1.Execution) finding {
 	if hasReportedOutcome(e) && !in.CanReportAgain[e] { // see referToParent
 		return f
 	}
+	if newerID := in.Job.GetSupersededBy(); newerID != "" && e.Template.GetDebounced() {
+		f.Message += fmt.Sprintf(" It cannot be requeued, because the newer job %s has the same debounce key.", newerID)
+		return f.fix("Look at that job", command("jobs explain --tenant "+shellword.Quote(in.Ref.Tenant), newerID))
+	}
 	return in.requeue(f, remedy, e)
 }
 

@@ -121,6 +121,23 @@ func TestCronPassesAPauseOnOnlyOnceWhileTheOldCommandIsRunning(t *testing.T) {
 	s.finished(running)
 }
 
+func TestCronKeepsAPauseWhenAnEditIsUndoneWhileTheOldCommandIsRunning(t *testing.T) {
+	parallel(t)
+	s := startCronSite(t)
+	const long = "touch OUT/started; until test -e OUT/go; do sleep 0.05; done"
+	cron := s.host("crontab", "0 1 * * * "+long+"\n")
+	running := s.startLine(long)
+	await(t, "the command has started", func() bool { _, err := os.Stat(filepath.Join(s.out, "started")); return err == nil })
+	s.edit(cron, "crontab", "0 1 * * * echo edited\n")
+	s.pauseLine("echo edited")
+	s.edit(cron, "crontab", "0 1 * * * "+long+"\n")
+	if got := s.pausedLines(); got != long+": repairs" {
+		t.Errorf("the paused lines are %q", got)
+	}
+	s.save("go", "")
+	s.finished(running)
+}
+
 func TestCronKeepsAPauseThroughAnEditWhileItIsStopped(t *testing.T) {
 	parallel(t)
 	s := startCronSite(t)

@@ -19,6 +19,8 @@ const (
 	requestTimeout = 10 * time.Second
 	// pausedBy marks the pause of a job whose line was removed or cannot run.
 	pausedBy = "carillon cron"
+	// retiredReason is the reason of that pause if the line was removed.
+	retiredReason = "its line was removed from the crontab; the job is deleted when its last run has ended"
 )
 
 // publisher makes the source's jobs on the server match a table. It does so only when its own file is loaded, so hosts whose files
@@ -87,11 +89,14 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	p.use(t)
 	p.retired, p.postponed = nil, later
 	// Retire first, so that an edited line does not run in both versions.
-	existing, err := p.retireOthers(ctx, t)
+	existing, returning, err := p.retireOthers(ctx, t)
 	if err != nil {
 		return err
 	}
 	p.planPauses(t, existing)
+	if err := p.resume(ctx, returning); err != nil {
+		return err
+	}
 	created, updated, err := changes.Apply(ctx)
 	p.created, p.updated = p.created+created, p.updated+updated
 	if err != nil {
@@ -115,36 +120,51 @@ func (p *publisher) publish(ctx context.Context, t *table) error {
 	return nil
 }
 
-// retireOthers pauses the source's jobs that are not in t, and resumes the retired ones whose lines have come back. It returns
-// the ids of the source's jobs.
-func (p *publisher) retireOthers(ctx context.Context, t *table) (map[string]bool, error) {
-	existing := map[string]bool{}
+// retireOthers pauses the source's jobs that are not in t. It returns the ids of the source's jobs, and those that it has paused earlier
+// and whose lines are in t. A retired job whose line has come back does not count as existing, because it can inherit a pause.
+func (p *publisher) retireOthers(ctx context.Context, t *table) (existing map[string]bool, returning []*carillonv1.Job, _ error) {
+	existing = map[string]bool{}
 	for job, err := range p.api.ListJobs(ctx, p.source.listRequest()) {
 		if err != nil {
-			return nil, fmt.Errorf("list the crontab's jobs: %w", err)
+			return nil, nil, fmt.Errorf("list the crontab's jobs: %w", err)
 		}
 		id, isKept, suspension := job.GetId(), t.lines[job.GetId()] != nil, t.suspension(job)
 		switch {
 		case !p.source.owns(job):
 			continue
 		case isKept && job.GetState() == carillonv1.JobState_JOB_STATE_PAUSED && job.GetPausedBy() == pausedBy:
-			_, err = p.api.ResumeJob(ctx, &carillonv1.ResumeJobRequest{Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()})
+			returning, existing[id] = append(returning, job), job.GetPauseReason() != retiredReason
+			continue
 		case !isKept && job.GetState() == carillonv1.JobState_JOB_STATE_ACTIVE:
 			job, err = p.api.PauseJob(ctx, &carillonv1.PauseJobRequest{
 				Id: id, Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion(), PausedBy: pausedBy,
-				Reason: cmp.Or(suspension, "its line was removed from the crontab; the job is deleted when its last run has ended"),
+				Reason: cmp.Or(suspension, retiredReason),
 			})
 		}
 		switch {
 		case errors.Is(err, client.ErrNotFound) && !isKept: // another host has deleted it
 		case err != nil:
-			return nil, fmt.Errorf("change job %s: %w", id, err)
+			return nil, nil, fmt.Errorf("change job %s: %w", id, err)
 		case !isKept && suspension == "":
 			p.retired = append(p.retired, job)
 		}
 		existing[id] = true
 	}
-	return existing, nil
+	return existing, returning, nil
+}
+
+// resume resumes the jobs that inherit no pause.
+func (p *publisher) resume(ctx context.Context, jobs []*carillonv1.Job) error {
+	for _, job := range jobs {
+		if p.pauses[job.GetId()] != nil {
+			continue
+		}
+		request := &carillonv1.ResumeJobRequest{Id: job.GetId(), Tenant: job.GetTenant(), ExpectedVersion: job.GetVersion()}
+		if _, err := p.api.ResumeJob(ctx, request); err != nil {
+			return fmt.Errorf("change job %s: %w", job.GetId(), err)
+		}
+	}
+	return nil
 }
 
 // deleteRetired deletes the retired jobs that have no running command. It forgets those that someone else has changed.

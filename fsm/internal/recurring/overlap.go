@@ -23,7 +23,7 @@ import (
 //     executions before they start.
 //
 // If the job is exclusive, so do its extra runs, which package executions admits one at a time. They give way to queued occurrences. An
-// extra run delays an occurrence, but is not cancelled by it, and does not cause it to be skipped.
+// extra run delays an occurrence, but is not cancelled by it, and causes only further occurrences to be skipped.
 
 // wait queues an occurrence behind a live execution of its job. Its execution is
 // created when it starts, from the job's definition at that time.

@@ -344,10 +344,7 @@ func (r *run) claims(ctx context.Context) error {
 			r.logClaimRecovery()
 			id, n, failures = newKey(), 0, 0
 			r.exchanger.follow(res.GetSuggestExchange())
-			r.start(ctx, res.GetLeases(), sent.Add(res.GetWaited().AsDuration()))
-			if res.GetHeartbeatNow() {
-				r.activeLeases.expediteAll(time.Now())
-			}
+			r.start(ctx, res, sent)
 		case ctx.Err() != nil:
 			r.executions.Go(func() { r.reclaim(id, n) })
 			return nil

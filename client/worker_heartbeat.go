@@ -44,19 +44,16 @@ func retryInterval(e *Execution) time.Duration { return max(interval(e)/10, time
 func early(e *Execution) time.Duration { return interval(e) / 8 }
 
 // add schedules the first heartbeat of a lease. That must reach the server before the attempt timeout, so that the lease can outlast
-// it. Short attempts need none.
-func (h *activeLeases) add(e *Execution, granted time.Time) {
+// it. Short attempts need none. It reports whether the caller must wake the heartbeat loop.
+func (h *activeLeases) add(e *Execution, granted time.Time) (mustWake bool) {
 	at := granted.Add(interval(e))
 	if !e.attemptDeadline.IsZero() {
 		at = granted.Add(min(interval(e), e.AttemptTimeout/4))
 	}
 	h.mu.Lock()
+	defer h.mu.Unlock()
 	h.next[e] = at
-	sooner := at.Before(h.nextCheck)
-	h.mu.Unlock()
-	if sooner {
-		h.wake()
-	}
+	return at.Before(h.nextCheck)
 }
 
 func (h *activeLeases) wake() {
@@ -76,14 +73,11 @@ func (h *activeLeases) expediteAll(now time.Time) {
 	h.wake()
 }
 
-// expedite makes the heartbeats of the given executions due no later than at, if their
-// leases are still active.
-func (h *activeLeases) expedite(executions []*Execution, at time.Time) {
+// expedite makes e's heartbeat due now, if its lease is still active.
+func (h *activeLeases) expedite(e *Execution, now time.Time) {
 	h.mu.Lock()
-	for _, e := range executions {
-		if next, ok := h.next[e]; ok && at.Before(next) {
-			h.next[e] = at
-		}
+	if _, ok := h.next[e]; ok {
+		h.next[e] = now
 	}
 	h.mu.Unlock()
 	h.wake()
@@ -276,7 +270,9 @@ func (r *run) confirmLease(e *Execution, stop <-chan struct{}) error {
 		if !e.needsConfirmation(now) {
 			return nil
 		}
-		r.activeLeases.expedite([]*Execution{e}, now)
+		if tries > 1 { // at first, its regular heartbeat is usually due or on its way
+			r.activeLeases.expedite(e, now)
+		}
 		select {
 		case <-time.After(backoff(tries, 0)):
 		case <-e.ctx.Done():

@@ -93,8 +93,9 @@ func Stopping(ctx context.Context) <-chan struct{} {
 	return stopping
 }
 
-// start runs or queues the executions returned by a claim, whose leases were granted no earlier than granted.
-func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, granted time.Time) {
+// start runs or queues the executions returned by a claim, which was first sent at the given time.
+func (r *run) start(ctx context.Context, claimed *carillonv1.ClaimResponse, sent time.Time) {
+	leases, granted := claimed.GetLeases(), sent.Add(claimed.GetWaited().AsDuration())
 	if ctx.Err() != nil {
 		r.release(leases)
 		return
@@ -105,10 +106,11 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, granted tim
 	}
 	r.slots.take(leases)
 	r.reporter.first.Expect(len(leases)) // short handlers finish together
+	mustWake := false
 	for _, lease := range leases {
 		d := r.deliver(newExecution(lease, granted, now))
 		r.metrics().claimedOne(d.execution)
-		r.activeLeases.add(d.execution, granted)
+		mustWake = r.activeLeases.add(d.execution, granted) || mustWake
 		r.handlers.Add(1)
 		r.executions.Add(1)
 		r.metrics().waits(d.execution, 1)
@@ -118,6 +120,12 @@ func (r *run) start(ctx context.Context, leases []*carillonv1.Lease, granted tim
 			r.giveBack(d)
 			r.exchanger.follow(false) // until the release arrives, a crash would make it a dead letter
 		}
+	}
+	// The heartbeat loop is woken only now, so that the leases share one request.
+	if claimed.GetHeartbeatNow() {
+		r.activeLeases.expediteAll(now)
+	} else if mustWake {
+		r.activeLeases.wake()
 	}
 }
 

@@ -48,6 +48,11 @@ func start(t *testing.T, options ...clienttest.Option) *fixture {
 
 func startWith(t *testing.T, parent client.Job, options ...clienttest.Option) *fixture {
 	t.Parallel()
+	return startAlone(t, parent, options...)
+}
+
+// startAlone is for tests that need the SDK to see when the process is idle, which it never is beside other tests.
+func startAlone(t *testing.T, parent client.Job, options ...clienttest.Option) *fixture {
 	f := &fixture{Server: clienttest.Start(t, options...), t: t}
 	f.config = client.WorkerConfig{Queues: []string{"default"}, Concurrency: 1, Logger: slog.New(slog.DiscardHandler)}
 	parent.ID = "parent"

@@ -41,7 +41,7 @@ func TestEveryReplayBuysFromTheFirstOffer(t *testing.T) {
 	}
 	for style, runAll := range styles {
 		t.Run(style, func(t *testing.T) {
-			f := start(t)
+			f := startAlone(t, client.Job{})
 			f.work(func(ctx context.Context) error {
 				offers, now, later := make(chan string, 3), make(chan struct{}), make(chan struct{})
 				close(now)

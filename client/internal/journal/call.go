@@ -397,6 +397,7 @@ func (c *Call) block() error {
 		select {
 		case err := <-c.resumed:
 			a.mu.Lock()
+			a.goroutines.noteAwake()
 			return err
 		case <-cancelled:
 			a.mu.Lock()

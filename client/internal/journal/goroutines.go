@@ -48,6 +48,8 @@ type goroutines struct {
 	// since is when the current wait began, probes counts its probes, and timeouts counts the waits that have used up their time.
 	since            time.Time
 	probes, timeouts int
+	// waking counts those that have been resumed, but have not run yet. No time limit applies to them.
+	waking int
 	// spent is the sum of the waits for foreign goroutines.
 	spent time.Duration
 }
@@ -82,6 +84,12 @@ func (t *goroutines) activate(g *goroutine) {
 	t.active[g], t.since, t.probes = true, time.Now(), 0
 }
 
+// noteAwake is called by a goroutine that has been resumed. In a busy process, it may have had to wait for a thread.
+func (t *goroutines) noteAwake() {
+	t.waking--
+	t.since = time.Now()
+}
+
 func (t *goroutines) deactivate(g *goroutine) {
 	delete(t.stalled, g)
 	delete(t.active, g)
@@ -92,7 +100,7 @@ func (t *goroutines) probe() (isIdle bool, again time.Duration) {
 	if len(t.active) == 0 && !t.hasUnseen {
 		return true, 0
 	}
-	if t.spent >= foreignBudget && !t.isOwnActive() {
+	if t.spent >= foreignBudget && t.waking == 0 && !t.isOwnActive() {
 		clear(t.active)
 		t.hasUnseen = false
 		return true, 0
@@ -106,7 +114,8 @@ func (t *goroutines) probe() (isIdle bool, again time.Duration) {
 	}
 	isLate := waited >= max(limit, probeInterval)
 	t.probes++
-	if t.probes == 1 || !isProcessQuiet(isLate) && !isLate { // the first probe may run on a goroutine that is about to block
+	// The first probe may run on a goroutine that is about to block.
+	if t.probes == 1 || t.waking > 0 || !isProcessQuiet(isLate) && !isLate {
 		if t.probes < quickProbes {
 			return false, 0
 		}

@@ -56,6 +56,7 @@ func (a *Attempt) resumeNext() {
 	c := a.ready[0]
 	a.ready = a.ready[1:]
 	c.enter(inHandler)
+	a.goroutines.waking++
 	c.resumed <- c.result
 	a.order.skipAt, a.cancel.idleSince = time.Time{}, time.Time{}
 	a.stopLingering()

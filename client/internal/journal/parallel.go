@@ -73,6 +73,7 @@ func (c *Call) runForks(forks []*fork) {
 			<-start.resumed
 			a.mu.Lock()
 			a.goroutines.byID[id] = g
+			a.goroutines.noteAwake()
 			a.mu.Unlock()
 			defer func() {
 				a.mu.Lock()

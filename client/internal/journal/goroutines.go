@@ -48,7 +48,7 @@ type goroutines struct {
 	// since is when the current wait began, probes counts its probes, and timeouts counts the waits that have used up their time.
 	since            time.Time
 	probes, timeouts int
-	// waking counts those that have been resumed, but have not run yet. No time limit applies to them.
+	// waking counts the goroutines that have been resumed, but have not run yet. No time limit applies to them.
 	waking int
 	// spent is the sum of the waits for foreign goroutines.
 	spent time.Duration

@@ -150,8 +150,8 @@ func (c *Call) isStopped(policy *carillonv1.StepPolicy) bool {
 	return err != nil && (policy != nil || errors.Is(err, context.Canceled) || c.attempt.scope.Interrupted() != nil)
 }
 
-// contextError returns the error of a call whose context has ended. That is not a failure of the step, so the handler may act on it
-// only if it has cancelled the context itself.
+// contextError returns the error of a call whose context has ended. The handler may act on it only if it has cancelled the context
+// itself, in which case Run turns it into a failure of the step.
 func (c *Call) contextError(policy *carillonv1.StepPolicy) error {
 	err := context.Cause(c.ctx)
 	if policy != nil && (c.attempt.scope.Interrupted() != nil || !errors.Is(c.ctx.Err(), context.Canceled)) {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -69,7 +70,7 @@ func (n *failoverNode) planID() string {
 }
 
 func (n *failoverNode) serve(t *testing.T) string {
-	handler, err := rpc.NewHandler(struct{ rpc.Backend }{}, rpc.Options{Failover: n})
+	handler, err := rpc.NewFailoverHandler(rpc.Options{Failover: n}, http.NotFoundHandler())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,10 +25,9 @@ var importBans = []struct{ from, to, except string }{
 	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
 	{"{client,command,relay,notify}/... " + serverPackages, "internal/base/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
 	{"cli/internal/{cmd,flags,connection,output,exit}", serverPackages, ""},
-	{"node/{dispatch,expand,control} internal/control/...", "store", ""},
+	{"node/{dispatch,expand} internal/control/...", "store", ""},
 	{"node/{route,peer,replica,dispatch,expand}", "internal/control/...", ""},
 	{"internal/control internal/control/placement", "go.etcd.io/etcd/...", ""},
-	{"...", "node/control", "node/control"}, // it has only the released aliases
 }
 
 // importLimits name all that some packages may import directly from a part of the module.

@@ -7,8 +7,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
@@ -29,24 +27,7 @@ type apiParts struct {
 	authenticator access.Authenticator
 }
 
-// apiBackend combines the parts that implement rpc.Backend.
-type apiBackend struct {
-	shard.Mapper
-	shard.Proposer
-	shard.Viewer
-	backend.Poller
-	backend.Admitter
-	backend.QueueStore
-	backend.PauseStore
-	backend.TenantStore
-	backend.TaskRunner
-	backend.Operator
-	backend.Verifier
-	backend.StatusReporter
-	backend.Timekeeper
-}
-
-// newAPI is the last constructor, because the metrics page shows the collectors that are registered by then. It also sets n.publicAPI.
+// newAPI is the last constructor, because the metrics page shows the collectors that are registered by then.
 func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts) (apiParts, error) {
 	limiter, err := n.newRateLimiter(c)
 	if err != nil {
@@ -56,6 +37,9 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 	authenticator := rollbackSafe{Authenticator: identities, raised: m.levels.Raised}
 	failoverEpoch := n.failover.participant.Last().Epoch
 	options := rpc.Options{
+		Shards: r.gateway, Proposer: r.gateway, Poller: r.gateway, Admitter: m.admission, Tasks: m.tasks, Clock: c.clock,
+		Queues: m.settings, Pauses: m.settings, Tenants: m.tenants, Operator: a.operator, Verifier: a.verifier, Status: a.status,
+
 		Logger: n.logger, Metrics: c.metrics, TracerProvider: n.cfg.TracerProvider, CountLogLines: c.metrics.CountLogLines,
 		ClusterID: n.dir.Ident().ClusterID, Ready: a.readiness.Err, Forming: m.levels.Forming, Stopping: c.stopping,
 
@@ -88,12 +72,7 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 		options.Authenticator = connectors.Authenticator{Authenticator: authenticator}
 	}
 	options.MetricsPage = web.Metrics(c.metrics.Registry(c.collectors...))
-	n.publicAPI = &apiBackend{
-		Mapper: n.local.Map, Proposer: r.gateway, Viewer: r.gateway, Poller: r.gateway, Admitter: m.admission,
-		QueueStore: m.settings, PauseStore: m.settings, TenantStore: m.tenants, TaskRunner: m.tasks,
-		Operator: a.operator, Verifier: a.verifier, StatusReporter: a.status, Timekeeper: c.clock,
-	}
-	handler, err := rpc.NewHandler(n.publicAPI, options)
+	handler, err := rpc.NewHandler(options)
 	if err != nil {
 		return apiParts{}, err
 	}

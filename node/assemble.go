@@ -21,7 +21,7 @@ type services struct {
 }
 
 // assemble creates the services. ctx ends when the node begins to stop.
-func (n *Node) assemble(ctx context.Context, plane control.FullPlane) (*services, error) {
+func (n *Node) assemble(ctx context.Context, plane control.Plane) (*services, error) {
 	replicas, lastStampMS, err := n.starting().LoadReplicas(n.local.Engine, n.local.Map.Current())
 	if err != nil {
 		return nil, err

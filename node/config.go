@@ -407,3 +407,9 @@ func (c *Config) exit() func(code int) {
 	}
 	return c.Exit
 }
+
+// Peer is a node as --peers names it.
+type Peer = membership.Peer
+
+// ParsePeers parses "n1=host:port,n2=host:port,...". Names and addresses must be unique.
+func ParsePeers(text string) ([]Peer, error) { return membership.ParsePeers(text) }

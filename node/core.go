@@ -19,7 +19,7 @@ import (
 // core has what every part of a serving node may use, and collects the goroutines and metrics of those parts.
 type core struct {
 	local   *hosted.Shards
-	plane   control.FullPlane
+	plane   control.Plane
 	alarms  *alarm.Board
 	metrics *observe.Metrics
 	clock   timecontrol.Keeper
@@ -38,7 +38,7 @@ type namedLoop struct {
 }
 
 // newCore creates the clock and the alarms.
-func (n *Node) newCore(plane control.FullPlane, lastStampMS int64, stopping <-chan struct{}) (*core, error) {
+func (n *Node) newCore(plane control.Plane, lastStampMS int64, stopping <-chan struct{}) (*core, error) {
 	c := &core{
 		local: n.local, plane: plane, metrics: observe.NewMetrics(), work: &timecontrol.Work{Local: n.local},
 		stopping: stopping,

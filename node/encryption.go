@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -26,7 +27,7 @@ func EncryptDataDir(ctx context.Context, dataDir, keyFile string, logger *slog.L
 		return EncryptionStatus{}, err
 	}
 	dir, err := datadir.OpenExisting(dataDir)
-	if errors.Is(err, ErrDataDirInUse) {
+	if errors.Is(err, nodeerr.ErrDataDirInUse) {
 		return EncryptionStatus{}, fmt.Errorf("%w; stop the node first", err)
 	} else if err != nil {
 		return EncryptionStatus{}, err

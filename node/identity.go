@@ -61,7 +61,7 @@ func (n *Node) isNewSingleNode() bool {
 }
 
 // openIdentity loads the access records. It runs before the data directory is marked as formed.
-func (n *Node) openIdentity(ctx context.Context, plane control.FullPlane) (err error) {
+func (n *Node) openIdentity(ctx context.Context, plane control.Plane) (err error) {
 	cfg := identity.Config{
 		Plane: plane, ModeFile: n.dir, StoreUUID: n.local.Store, HasAdminToken: n.cfg.Security.AdminTokenFile != "",
 		MustEnforce: n.cfg.mustEnforce(), MaxStaleness: n.cfg.Security.MaxAccessStaleness, WaitFor: n.web.WaitFor, Logger: n.logger,

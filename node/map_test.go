@@ -25,15 +25,13 @@ func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
 	n.local.Map.Publish(next)
 
 	s := n.live.Load()
-	for name, got := range map[string][]uint32{"the API": n.Shards(), "the gateway": s.gateway.Shards()} {
-		if !slices.Equal(got, next.Shards()) {
-			t.Errorf("%s has the shards %v", name, got)
-		}
+	if got := s.gateway.Shards(); !slices.Equal(got, next.Shards()) {
+		t.Errorf("the gateway has the shards %v", got)
 	}
 	if reasons := s.readiness.Reasons(); !slices.Contains(reasons, "1 of 3 shards have no established leader") {
 		t.Errorf("readiness reports %q", reasons)
 	}
-	if status, err := n.Cluster(t.Context(), 0, 0); err != nil || len(status.Shards) != 3 {
+	if status, err := s.status.Cluster(t.Context(), 0, 0); err != nil || len(status.Shards) != 3 {
 		t.Errorf("the status has %d shards; error: %v", len(status.Shards), err)
 	}
 	metrics := httptest.NewRecorder()

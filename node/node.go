@@ -30,24 +30,13 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/web"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	"github.com/carillon-scheduler/carillon/node/route"
-	"github.com/carillon-scheduler/carillon/rpc"
 )
 
 // handOverTimeout limits the transfer of leaderships when a node stops.
 const handOverTimeout = 5 * time.Second
 
-// These aliases keep the fields that Node embeds unexported.
-type (
-	publicAPI = rpc.Backend
-	peerCalls = route.Member
-)
-
-// Node is one running process of a cluster. It owns the parts and their order of starting and stopping. Its exported methods are
-// those of the parts that implement rpc.Backend and route.Member.
+// Node is one running process of a cluster. It owns the parts and their order of starting and stopping.
 type Node struct {
-	publicAPI
-	peerCalls
-
 	cfg        Config
 	secrets    secretFiles
 	logger     *slog.Logger
@@ -84,6 +73,8 @@ type Node struct {
 	tls  apiTLS
 	// profiles is nil without Config.PprofListen.
 	profiles *web.Profiles
+	// peerCalls serves the membership and administration calls of other nodes.
+	peerCalls route.Member
 	// network is opened only if the node is clustered.
 	network *cluster.Network
 	// live holds the services from the moment they run.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 )
 
 func TestMain(m *testing.M) {
@@ -160,7 +161,7 @@ func TestLostShardsAreNoFirstStart(t *testing.T) {
 	cfg := DefaultConfig()
 	cfg.DataDir, cfg.Listen, cfg.Logger = dir, "127.0.0.1:0", slog.New(slog.DiscardHandler)
 	for range 2 { // nor by the second try
-		if err := Run(t.Context(), cfg); !errors.Is(err, ErrShardsLost) {
+		if err := Run(t.Context(), cfg); !errors.Is(err, datadir.ErrShardsLost) {
 			t.Fatalf("got %v", err)
 		}
 	}

@@ -178,7 +178,7 @@ func (n *tlsNode) write(t *testing.T, queue string) {
 func (n *tlsNode) acceptsSecret(t *testing.T, secretFile string) bool {
 	t.Helper()
 	secret, loadErr := peer.LoadSecret(secretFile)
-	credentials, err := peer.NewCredentials(secret, "test")
+	credentials, err := peer.NewCredentials(secret, "test", peer.Failover{}, func(peer.Failover, bool) {})
 	if err := errors.Join(loadErr, err); err != nil {
 		t.Fatal(err)
 	}

@@ -131,7 +131,7 @@ func TestBacklogServiceProposesNothingBeforeItsLevel(t *testing.T) {
 		}
 		return nil
 	}
-	g := &guardedScene{scene: s, handler: withHandlers(must(assemble(s.b, Options{Logger: testLogger(t)})))}
+	g := &guardedScene{scene: s, handler: withHandlers(must(assembleOn(s.b, Options{Logger: testLogger(t)})))}
 	const all = `{"filter":{"all":true}}`
 	shows(t, g.as("", "POST /v1/executions/default~a~1~s~1000/retry", `{}`, 412), "RetryExecution needs state machine level 2")
 	shows(t, g.as("", "POST /v1/executions:cancel", all, 412), "CancelExecutions needs state machine level 2")

@@ -35,7 +35,7 @@ func benchBatch(n int) *carillonv1.BatchCreateJobsRequest {
 
 // One job in a batch of 1,000: validation, identity, hash, grouping by shard, result.
 func BenchmarkBatchCreate(b *testing.B) {
-	h, err := assemble(nullBackend{newFakeBackend(64)}, Options{})
+	h, err := assembleOn(nullBackend{newFakeBackend(64)}, Options{})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func BenchmarkBatchCreateCron(b *testing.B) {
 		"one":      func(int) string { return "0 8 * * MON-FRI" },
 	} {
 		b.Run(name, func(b *testing.B) {
-			h, err := assemble(nullBackend{newFakeBackend(64)}, Options{MaxFiresPerDay: 1000})
+			h, err := assembleOn(nullBackend{newFakeBackend(64)}, Options{MaxFiresPerDay: 1000})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -99,7 +99,7 @@ func BenchmarkDecodeBatch(b *testing.B) {
 
 // Previews of 1,000 times: of an ordinary schedule; of one that skips much; of the largest, with all its exclusions.
 func BenchmarkPreview(b *testing.B) {
-	h, err := assemble(nullBackend{newFakeBackend(1)}, Options{})
+	h, err := assembleOn(nullBackend{newFakeBackend(1)}, Options{})
 	if err != nil {
 		b.Fatal(err)
 	}

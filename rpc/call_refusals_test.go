@@ -29,7 +29,7 @@ func (enforcing) Authenticate(r *http.Request) (*access.Principal, error) {
 
 func TestEveryCallIsCountedOnceEvenIfItIsRefused(t *testing.T) {
 	metrics := &recorder{}
-	handler, err := NewHandler(newFakeBackend(1), Options{Metrics: metrics, Authenticator: enforcing{}})
+	handler, err := handlerOn(newFakeBackend(1), Options{Metrics: metrics, Authenticator: enforcing{}})
 	if err != nil {
 		t.Fatal(err)
 	}

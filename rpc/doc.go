@@ -1,5 +1,5 @@
 // Package rpc serves Carillon's public API over Connect, gRPC, gRPC-Web and REST, all from one http.Handler. A node calls
-// [NewHandler] with its [Backend] and mounts the result on its API port.
+// [NewHandler] with its parts and mounts the result on its API port.
 //
 // This package only connects the parts, which are under rpc/internal. A request passes through them in this order:
 //
@@ -10,6 +10,6 @@
 //     state machine, which decides whether they are accepted, or into a query of the shards. Services do not import each other.
 //   - apierror maps whatever went wrong to an API error code with details.
 //
-// Handlers run concurrently on the HTTP server's goroutines, so a Backend must be safe for concurrent use, as the services are.
+// Handlers run concurrently on the HTTP server's goroutines, so the node's parts must be safe for concurrent use, as the services are.
 // A handler is documented by its call in the proto files.
 package rpc

@@ -52,7 +52,8 @@ func TestAConsumerWithoutStoredGrantsTakesThoseOfItsOwnersToken(t *testing.T) {
 				},
 				token: access.Token{Name: "etl", Grants: []access.Grant{c.grant}, Created: time.UnixMilli(c.issuedMS)},
 			}
-			g.handler = withHandlers(must(assemble(g.b, Options{Logger: testLogger(t), Authenticator: g, Consumers: records, Access: records})))
+			opts := Options{Logger: testLogger(t), Authenticator: g, Consumers: records, Access: records}
+			g.handler = withHandlers(must(assembleOn(g.b, opts)))
 			g.callers["token:etl"], g.callers["wider"] = records.token.Grants, []access.Grant{grant(access.Viewer, "*", "*")}
 			for caller, status := range map[string]int{"token:etl": c.owner, "viewer": c.viewer, "wider": 403, "admin": 200} {
 				g.as(caller, "DELETE /v1/event-consumers/c", "", status)

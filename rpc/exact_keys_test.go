@@ -47,7 +47,7 @@ func (b *interleavingBackend) DoAll(ctx context.Context, cmds []shard.Command) [
 // Between any two proposals of a try, the setting may change in some shards, and another try may run.
 func TestACreateHasOneResultWhileExactKeyLimitsChange(t *testing.T) {
 	b := &interleavingBackend{fakeBackend: newFakeBackend(2)}
-	s, rng := withHandlers(must(assemble(b, Options{}))), rand.New(rand.NewPCG(1, 2))
+	s, rng := withHandlers(must(assembleOn(b, Options{}))), rand.New(rand.NewPCG(1, 2))
 	changes, isTagged := uint64(1), map[bool]int{}
 	for i := range 1000 {
 		req, ids, tries := createWithFairnessKey(fmt.Sprint(i)), map[string]bool{}, 0

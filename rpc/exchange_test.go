@@ -73,7 +73,7 @@ func TestAStalledCompletionDoesNotWithholdLeases(t *testing.T) {
 			s := newScene(t, 1)
 			req, began := s.prepareExchange(), time.Now()
 			req.Claim.Lease = durationpb.New(lease)
-			res := must(withHandlers(must(assemble(stalledBackend{s.b}, Options{}))).Exchange(t.Context(), req))
+			res := must(withHandlers(must(assembleOn(stalledBackend{s.b}, Options{}))).Exchange(t.Context(), req))
 			failed := res.Results[0].GetError()
 			if time.Since(began) != want || len(res.Claim.GetLeases()) != 1 || failed.GetCode() != "unavailable" || failed.RetryAfter != nil {
 				t.Errorf("got %v after %s, want a lease and an ambiguous error after %s", res, time.Since(began), want)

@@ -6,10 +6,10 @@ import (
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// NewFailoverHandler returns a handler for a node that has no Backend, because it is starting or fenced. It serves RegionService.FailOver
-// from opts.Failover as NewHandler would, and passes every other request to others.
+// NewFailoverHandler returns a handler for a node that is starting or fenced. It serves RegionService.FailOver as NewHandler would, and
+// passes every other request to others. Of the required options, it needs only Failover.
 func NewFailoverHandler(opts Options, others http.Handler) (http.Handler, error) {
-	api, err := NewHandler(nil, opts) // the call names no shard and needs no level, so nothing uses the backend
+	api, err := NewHandler(opts)
 	if err != nil {
 		return nil, err
 	}

@@ -53,7 +53,7 @@ func newSplitScene(t *testing.T) *splitScene {
 }
 
 func sceneOn(t *testing.T, n *splitNode) *splitScene {
-	return &splitScene{&scene{withHandlers(must(assemble(n, Options{Logger: testLogger(t)}))), t, n.fakeBackend}, n}
+	return &splitScene{&scene{withHandlers(must(assembleOn(n, Options{Logger: testLogger(t)}))), t, n.fakeBackend}, n}
 }
 
 // lagging returns another node of the cluster, which has heard of no split.

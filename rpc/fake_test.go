@@ -34,12 +34,13 @@ type fakeBackend struct {
 	mu  sync.Mutex
 	now int64
 	// tick is how long a look at the clock takes.
-	tick    int64
-	shards  []*fakeShard
-	queues  map[string]*storagev1.QueueSettings
-	tenants map[string]*storagev1.TenantSettings
-	rules   map[string]*storagev1.PauseRule
-	cluster backend.ClusterStatus
+	tick     int64
+	shards   []*fakeShard
+	shardMap *shard.Map
+	queues   map[string]*storagev1.QueueSettings
+	tenants  map[string]*storagev1.TenantSettings
+	rules    map[string]*storagev1.PauseRule
+	cluster  backend.ClusterStatus
 	// strained are queues whose new work below a priority is refused.
 	strained map[string]uint32
 	// full says what tenants have used up of their quotas.
@@ -77,13 +78,20 @@ func newFakeBackend(shards int) *fakeBackend {
 		now: startMS, queues: map[string]*storagev1.QueueSettings{}, tenants: map[string]*storagev1.TenantSettings{},
 		rules: map[string]*storagev1.PauseRule{},
 	}
+	var ids []uint32
 	for i := range shards {
 		sh := &fakeShard{id: uint32(i + 1), state: memoryState{}, journals: &b.journals}
+		ids = append(ids, sh.id)
 		sh.machine = fsm.Open(sh.id, sh.state)
 		b.shards = append(b.shards, sh)
 		sh.apply(b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
 		sh.apply(b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
 	}
+	var slots [fsm.Slots]uint32
+	for slot := range slots {
+		slots[slot] = ids[slot%shards]
+	}
+	b.shardMap = must(shard.NewMap(1, ids, slots))
 	return b
 }
 
@@ -100,17 +108,11 @@ func (sh *fakeShard) apply(nowMS int64, cmd *storagev1.Command) fsm.Result {
 
 func (b *fakeBackend) shard(id uint32) *fakeShard { return b.shards[id-1] }
 
-func (b *fakeBackend) Shards() []uint32 {
-	ids := make([]uint32, len(b.shards))
-	for i := range ids {
-		ids[i] = uint32(i + 1)
-	}
-	return ids
-}
+func (b *fakeBackend) Current() *shard.Map { return b.shardMap }
 
-func (b *fakeBackend) ShardOf(tenant, jobID string) uint32 {
-	return uint32(int(fsm.Slot(tenant, jobID))%len(b.shards)) + 1
-}
+func (b *fakeBackend) Shards() []uint32 { return b.shardMap.Shards() }
+
+func (b *fakeBackend) ShardOf(tenant, jobID string) uint32 { return b.shardMap.ShardOf(tenant, jobID) }
 
 func (b *fakeBackend) NowMS() int64 {
 	b.mu.Lock()
@@ -468,7 +470,7 @@ func (m memoryState) rows(kind byte) (values [][]byte) {
 // newTestServer is the handlers without a transport.
 func newTestServer(t *testing.T, b *fakeBackend) *testServer {
 	t.Helper()
-	h, err := assemble(b, Options{Logger: testLogger(t), Journals: &b.journals})
+	h, err := assembleOn(b, Options{Logger: testLogger(t), Journals: &b.journals})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -124,7 +124,7 @@ func TestALargeBacklogDoesNotHideAnExecutionInAnotherQueue(t *testing.T) {
 		if state == "ready" {
 			g.b.pass(5_000)
 		}
-		g.handler = withHandlers(must(assemble(&crowdedBackend{fakeBackend: g.b}, Options{Logger: testLogger(t), Authenticator: g})))
+		g.handler = withHandlers(must(assembleOn(&crowdedBackend{fakeBackend: g.b}, Options{Logger: testLogger(t), Authenticator: g})))
 		g.as("operator", "DELETE /v1/jobs/a?tenant=acme", "", 403)
 	}
 }
@@ -141,7 +141,7 @@ func TestALargeBacklogDoesNotPreventChangesToJobs(t *testing.T) {
 					g := newGuardedScene(t)
 					g.b = newJobScene(t, fsm.MaxLevel).b
 					b := &crowdedBackend{fakeBackend: g.b}
-					g.handler = withHandlers(must(assemble(b, Options{Logger: testLogger(t), Authenticator: g})))
+					g.handler = withHandlers(must(assembleOn(b, Options{Logger: testLogger(t), Authenticator: g})))
 					g.b.pass(1000)
 					g.as("admin", "PUT /v1/jobs/a", `{`+hourlyInMail+`}`, 200)
 					g.b.pass(1000)

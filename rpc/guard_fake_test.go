@@ -59,7 +59,8 @@ func newGuardedScene(t *testing.T) *guardedScene {
 		"worker":   {grant(access.Worker, "*", "mail")},
 		"worker2":  {grant(access.Worker, "*", "billing")},
 	}
-	g.handler = withHandlers(must(assemble(g.b, Options{Logger: testLogger(t), Authenticator: g, Limiter: g, Audit: g, MetricsPage: http.NotFoundHandler()})))
+	opts := Options{Logger: testLogger(t), Authenticator: g, Limiter: g, Audit: g, MetricsPage: http.NotFoundHandler()}
+	g.handler = withHandlers(must(assembleOn(g.b, opts)))
 	return g
 }
 

@@ -117,7 +117,7 @@ func TestAConsumersLagCountsOnlyTheEventsThatTheCallerMayRead(t *testing.T) {
 	must(0, json.Unmarshal([]byte(g.as("viewer", "GET /v1/events", "", 200)), &start))
 	filter := &carillonv1.EventFilter{Tenant: "acme"}
 	records := fixedRecords{consumer: &carillonv1.EventConsumer{Name: "c", Filter: filter, Cursor: start.Cursor}}
-	g.handler = withHandlers(must(assemble(g.b, Options{Logger: testLogger(t), Authenticator: g, Consumers: records, Access: records})))
+	g.handler = withHandlers(must(assembleOn(g.b, Options{Logger: testLogger(t), Authenticator: g, Consumers: records, Access: records})))
 	for i, tenant := range []string{"globex", "acme"} {
 		g.as("admin", "POST /v1/jobs", fmt.Sprintf(`{"tenant":%q,"schedule":{"delay":"1h"}}`, tenant), 200)
 		g.b.pass(5_000)

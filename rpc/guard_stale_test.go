@@ -21,7 +21,7 @@ func TestAStaleReadWithholdsWhatItCannotAudit(t *testing.T) {
 	g.b.pass(3_600_000)
 	failed := g.runNext("billing", failsPermanently)
 	cutOff := &agedBackend{fakeBackend: g.b, ages: []staleness.Age{{}}}
-	g.handler = withHandlers(must(assemble(cutOff, Options{Logger: testLogger(t), Authenticator: g, Audit: g})))
+	g.handler = withHandlers(must(assembleOn(cutOff, Options{Logger: testLogger(t), Authenticator: g, Audit: g})))
 	for _, path := range []string{
 		"jobs/a?tenant=acme&", "jobs/b?tenant=acme&", "jobs?tenant=acme&withLastRun=true&", "jobs/b/history?tenant=acme&",
 		"jobs/b/occurrences?tenant=acme&", "executions?tenant=acme&", "executions/" + failed + "?", "executions/" + run + "/steps?pageSize=1&",
@@ -56,7 +56,7 @@ func TestAStaleReadWaitsOneSecondForItsAuditRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGuardedScene(t)
 		g.as("admin", "PUT /v1/jobs/a", `{"payloadText":"secret",`+hourlyInMail+`}`, 200)
-		g.handler = withHandlers(must(assemble(g.b, Options{Logger: testLogger(t), Authenticator: g, Audit: stalledAudit{g}})))
+		g.handler = withHandlers(must(assembleOn(g.b, Options{Logger: testLogger(t), Authenticator: g, Audit: stalledAudit{g}})))
 		began := time.Now()
 		if shows(t, g.as("admin", "GET /v1/jobs/a?tenant=acme&stale=true", "", 200), "payload_withheld"); time.Since(began) != time.Second {
 			t.Errorf("the read took %v", time.Since(began))

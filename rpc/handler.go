@@ -13,8 +13,8 @@ import (
 // NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
 // /v1/ with its OpenAPI document, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller
 // must route its own endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
-func NewHandler(backend Backend, opts Options) (http.Handler, error) {
-	parts, err := assemble(backend, opts)
+func NewHandler(opts Options) (http.Handler, error) {
+	parts, err := assemble(opts)
 	if err != nil {
 		return nil, err
 	}
@@ -29,12 +29,16 @@ type assembly struct {
 	server   *transport.Server
 }
 
-func assemble(b Backend, opts Options) (*assembly, error) {
-	opts, err := opts.withDefaults(b)
+func assemble(opts Options) (*assembly, error) {
+	opts, err := opts.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	a := &assembly{services: newServices(b, opts), guard: guard.New(opts.Authenticator, opts.Limiter, opts.Audit, b, opts.Logger), inflight: &capacity.Budget{}}
+	state := guard.State{Source: opts.Shards, PauseStore: opts.Pauses}
+	a := &assembly{
+		services: newServices(opts), inflight: &capacity.Budget{},
+		guard: guard.New(opts.Authenticator, opts.Limiter, opts.Audit, state, opts.Logger),
+	}
 	a.server, err = transport.NewServer(transport.Config{
 		Guard: a.guard, Memory: a.inflight, Logger: opts.Logger, Metrics: opts.Metrics, Tracer: spans.Tracer(opts.TracerProvider),
 		Ready: opts.Ready, Connected: opts.Connected, Leader: opts.Leader, LeadingStore: opts.LeadingStore,
@@ -42,7 +46,7 @@ func assemble(b Backend, opts Options) (*assembly, error) {
 			return failoverepoch.Epoch{ClusterID: opts.ClusterID, Number: opts.FailoverEpoch()}
 		},
 		RequireLevel: a.services.level.RequireLevel, MaxPayloadBytes: opts.MaxPayloadBytes,
-	}, a.services.methods(opts))
+	}, a.services.methods())
 	if err == nil && opts.MetricsPage != nil {
 		a.server.MountMetrics(opts.MetricsPage)
 	}

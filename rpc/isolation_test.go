@@ -18,7 +18,7 @@ import (
 
 // isolatingBackend isolates its node while a claim waits.
 type isolatingBackend struct {
-	Backend
+	testBackend
 	isolate func()
 }
 

@@ -16,10 +16,10 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	"github.com/carillon-scheduler/carillon/internal/server/throughput"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
-	"github.com/carillon-scheduler/carillon/rpc/internal/service/jobs"
 	"github.com/carillon-scheduler/carillon/schedule"
 )
 
@@ -29,8 +29,31 @@ type Metrics interface {
 	Called(procedure, code string, took time.Duration)
 }
 
-// Options tune the handler. The zero value is usable.
+// Options are the parts of a node that the handler uses, and its settings. A field is required unless its comment names a default or
+// allows nil. Package backend says which errors the parts may return. Each service receives only the parts that it uses.
 type Options struct {
+	Shards   shard.Source
+	Proposer shard.Proposer
+	Poller   backend.Poller
+	Admitter backend.Admitter
+	Tasks    backend.TaskRunner
+	Clock    backend.Timekeeper
+
+	Queues    backend.QueueStore
+	Tenants   backend.TenantStore
+	Pauses    backend.PauseStore
+	Consumers backend.ConsumerStore
+
+	Status         backend.StatusReporter
+	Operator       backend.Operator
+	Verifier       backend.Verifier
+	Repairer       backend.Repairer
+	Splitter       backend.Splitter
+	Backups        backend.BackupSource
+	Regions        backend.RegionReporter
+	RegionOperator backend.RegionOperator
+	Failover       backend.FailoverOperator
+
 	// Logger receives the handler's log. The default is slog.Default().
 	Logger *slog.Logger
 	// Metrics, if not nil, is notified of each finished call.
@@ -43,7 +66,7 @@ type Options struct {
 	// CORSOrigins lists the origins that may call from a browser, such as "https://console.example" or "*". The default is
 	// none.
 	CORSOrigins []string
-	// MaxPayloadBytes limits a job's payload, up to LargestMaxPayloadBytes. 0 selects DefaultMaxPayloadBytes.
+	// MaxPayloadBytes limits a job's payload, up to limits.LargestMaxPayloadBytes. 0 selects limits.DefaultMaxPayloadBytes.
 	MaxPayloadBytes int
 	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. 0 means no limit.
 	MaxFiresPerDay int
@@ -52,17 +75,17 @@ type Options struct {
 	KeepsZeroDelay func() bool
 	// AcceptsOrderedKeys reports whether clients may be told that every node knows ordered idempotency keys. The default returns false.
 	AcceptsOrderedKeys func() bool
-	// Calendar evaluates cron schedules. The default uses the built-in time zone data.
+	// Calendar evaluates cron schedules.
 	Calendar *schedule.Calendar
-	// Workers records the workers that call this node. The default is a new table.
+	// Workers records the workers that call this node.
 	Workers *roster.Table
-	// Journals wakes the calls that wait for a journal. By default nothing does, and they notice a change within a second.
+	// Journals wakes the calls that wait for a journal.
 	Journals *journalwatch.Watcher
-	// Growth wakes the calls that wait for a result. By default nothing does, and they poll at least every 50 ms.
+	// Growth wakes the calls that wait for a result.
 	Growth *eventlog.Growth
-	// ClusterWorkers returns the workers of every node. The default lists only those in Workers.
+	// ClusterWorkers returns the workers of every node.
 	ClusterWorkers func(context.Context) []roster.Report
-	// Throughput returns every node's report of recent activity. GetThroughput fails with failed_precondition if it is nil.
+	// Throughput returns every node's report of recent activity.
 	Throughput func(context.Context, *throughput.Query) []throughput.Report
 	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
 	Stopping <-chan struct{}
@@ -70,12 +93,12 @@ type Options struct {
 	Forming func() bool
 	// AwaitedNodes returns a sentence that names the nodes whose restored shards the cluster still lacks, or "". It may be nil.
 	AwaitedNodes func(context.Context) string
-	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key. The default is a stale read.
+	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
 	HasKeyLimits func(queue string) bool
 	// StorageFull returns why a tenant cannot add logs, signals or other data to its jobs in a shard now, or "" if it can. For a lack of
-	// disk space, that is a DiskReserveReason. It must not block. By default it always can.
+	// disk space, that is a DiskReserveReason. It must not block.
 	StorageFull func(shard uint32, tenant string) string
-	// CountLogLines, if not nil, is notified of the log lines in each report: outcome is "accepted", or why they were dropped.
+	// CountLogLines is notified of the log lines in each report: outcome is "accepted", or why they were dropped.
 	CountLogLines func(outcome string, lines int)
 	// Connected returns a context that ends when the node is cut off from its cluster, and has ended for as long as that lasts.
 	// Calls that need a quorum then fail at once. It is nil for a single node.
@@ -86,22 +109,11 @@ type Options struct {
 	LeadingStore func() string
 	// ClusterID identifies the cluster in event cursors, so that the cursor of another cluster is rejected.
 	ClusterID string
-	// Consumers stores event consumers, Backups exports the cluster's data, Repairer repairs it, and Splitter splits shards. The calls
-	// that need one of them fail with failed_precondition if it is nil.
-	Consumers backend.ConsumerStore
-	Backups   backend.BackupSource
-	Repairer  backend.Repairer
-	Splitter  backend.Splitter
-	// Regions, RegionOperator and Failover serve the region calls, which likewise fail without them.
-	Regions        backend.RegionReporter
-	RegionOperator backend.RegionOperator
-	Failover       backend.FailoverOperator
 	// FailoverEpoch returns the epoch that the last failover began, or 0. Callers that have seen a higher one are refused. It must be
 	// cheap, and may be nil.
 	FailoverEpoch func() uint64
 
-	// The remaining options connect the handler to a node's security. With their defaults every call is served, without rate
-	// limits and without an audit log.
+	// By default, every call is served, without rate limits and without an audit log.
 
 	// Authenticator identifies callers, and Access stores their tokens and bindings.
 	Authenticator access.Authenticator
@@ -116,7 +128,7 @@ type Options struct {
 }
 
 // withDefaults validates opts and fills in its defaults, so that the parts of the handler need not check for nil.
-func (opts Options) withDefaults(b Backend) (Options, error) {
+func (opts Options) withDefaults() (Options, error) {
 	if opts.MaxFiresPerDay < 0 {
 		return opts, fmt.Errorf("check MaxFiresPerDay: %d is negative", opts.MaxFiresPerDay)
 	}
@@ -126,10 +138,6 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	opts.MaxPayloadBytes = cmp.Or(opts.MaxPayloadBytes, limits.DefaultMaxPayloadBytes)
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
 	opts.Metrics = cmp.Or[Metrics](opts.Metrics, noMetrics{})
-	opts.Calendar = cmp.Or(opts.Calendar, schedule.Builtin())
-	opts.Workers = cmp.Or(opts.Workers, &roster.Table{})
-	opts.Growth = cmp.Or(opts.Growth, &eventlog.Growth{})
-	opts.Journals = cmp.Or(opts.Journals, &journalwatch.Watcher{})
 	opts.Authenticator = cmp.Or[access.Authenticator](opts.Authenticator, guard.Unguarded{})
 	opts.Limiter = cmp.Or[access.Limiter](opts.Limiter, guard.Unguarded{})
 	opts.Audit = cmp.Or[access.AuditLog](opts.Audit, guard.Unguarded{})
@@ -148,12 +156,6 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	if opts.Forming == nil {
 		opts.Forming = func() bool { return false }
 	}
-	if opts.StorageFull == nil {
-		opts.StorageFull = func(uint32, string) string { return "" }
-	}
-	if opts.CountLogLines == nil {
-		opts.CountLogLines = func(string, int) {}
-	}
 	if opts.Connected == nil {
 		opts.Connected = context.Background
 	}
@@ -166,25 +168,9 @@ func (opts Options) withDefaults(b Backend) (Options, error) {
 	if opts.FailoverEpoch == nil {
 		opts.FailoverEpoch = func() uint64 { return 0 }
 	}
-	if opts.HasKeyLimits == nil {
-		opts.HasKeyLimits = func(queue string) bool { return jobs.ReadKeyLimits(b, queue) }
-	}
-	if opts.ClusterWorkers == nil {
-		opts.ClusterWorkers = func(context.Context) []roster.Report { return []roster.Report{opts.Workers.Report(b.NowMS())} }
-	}
 	return opts, nil
 }
 
 type noMetrics struct{}
 
 func (noMetrics) Called(string, string, time.Duration) {}
-
-const (
-	// DefaultMaxPayloadBytes bounds a job's payload unless Options say otherwise.
-	DefaultMaxPayloadBytes = limits.DefaultMaxPayloadBytes
-	// LargestMaxPayloadBytes is the most that Options may allow.
-	LargestMaxPayloadBytes = limits.LargestMaxPayloadBytes
-)
-
-// Limit is one row of the table of limits.
-type Limit = limits.Limit

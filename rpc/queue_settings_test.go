@@ -74,7 +74,7 @@ func TestALeaseCarriesTheTimeLeftInItsAttempt(t *testing.T) {
 func TestSettingALimitPerKeyWarnsEvenWithOneShard(t *testing.T) {
 	for shards := 1; shards <= 2; shards++ {
 		g := newGuardedScene(t)
-		g.handler = withHandlers(must(assemble(newFakeBackend(shards), Options{})))
+		g.handler = withHandlers(must(assembleOn(newFakeBackend(shards), Options{})))
 		for _, c := range []struct {
 			call, body string
 			setsLimit  bool

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -61,7 +62,7 @@ func TestListsIssueAndAcceptTheReleasedTokens(t *testing.T) {
 	for range 4 {
 		s.b.pass(time.Hour.Milliseconds())
 	}
-	h := must(NewHandler(s.b, Options{Logger: testLogger(t), ClusterID: "cluster"}))
+	h := must(handlerOn(s.b, Options{Logger: testLogger(t), ClusterID: "cluster"}))
 	for _, list := range releasedTokens {
 		path, released := list[0], list[1]
 		if got := nextToken(t, h, path); got != released {
@@ -82,7 +83,7 @@ type auditCursors []string
 
 var secondAuditKey = append(fsm.AuditKeysBefore(startMS), strings.Repeat("i", fsm.AuditIDBytes)...)
 
-func (c *auditCursors) ListAudit(_ context.Context, q AuditQuery) ([]*storagev1.AuditRecord, []byte, error) {
+func (c *auditCursors) ListAudit(_ context.Context, q backend.AuditQuery) ([]*storagev1.AuditRecord, []byte, error) {
 	*c = append(*c, string(q.Cursor))
 	return nil, secondAuditKey, nil
 }
@@ -90,7 +91,7 @@ func (c *auditCursors) ListAudit(_ context.Context, q AuditQuery) ([]*storagev1.
 func TestTheAuditLogIssuesAndAcceptsItsReleasedToken(t *testing.T) {
 	const released = "dX___mSJJVgAaWlpaWlpaWlpaWlpaWlpaQ"
 	var cursors auditCursors
-	h := must(NewHandler(newFakeBackend(1), Options{Logger: testLogger(t), AuditReader: &cursors}))
+	h := must(handlerOn(newFakeBackend(1), Options{Logger: testLogger(t), AuditReader: &cursors}))
 	current := nextToken(t, h, "audit?page_token="+released+"&")
 	if current != released {
 		t.Errorf("the token is %q, which version 0.2.0 would reject", current)

@@ -237,7 +237,7 @@ func FuzzRESTBody(f *testing.F) {
 	}
 	b := newFakeBackend(2)
 	metrics := &recorder{}
-	h, err := NewHandler(b, Options{Logger: slog.New(slog.DiscardHandler), Metrics: metrics})
+	h, err := handlerOn(b, Options{Logger: slog.New(slog.DiscardHandler), Metrics: metrics})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -60,7 +60,7 @@ type waitScene struct {
 func inWaitScene(t *testing.T, test func(*testing.T, *waitScene)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &waitScene{watched: &watchedBackend{fakeBackend: newFakeBackend(1)}, stopping: make(chan struct{})}
-		h := must(assemble(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping, Growth: &s.growth}))
+		h := must(assembleOn(s.watched, Options{Logger: testLogger(t), Stopping: s.stopping, Growth: &s.growth}))
 		s.scene = &scene{testServer: withHandlers(h), t: t, b: s.watched.fakeBackend}
 		test(t, s)
 	})

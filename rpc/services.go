@@ -1,9 +1,6 @@
 package rpc
 
 import (
-	"slices"
-
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
@@ -60,58 +57,56 @@ type services struct {
 	regions     *regions.Service
 }
 
-// newServices gives each service the parts of b and opts that it uses. The defaults of opts have been filled in.
-func newServices(b Backend, opts Options) *services {
-	level := &propose.LevelGate{Shards: b, Forming: opts.Forming}
-	gate := quota.NewGate(b, opts.StorageFull)
-	shards := propose.Client{Sharding: b, Viewer: b, Proposer: gate}
+// newServices gives each service the parts of opts that it uses. The defaults of opts have been filled in.
+func newServices(opts Options) *services {
+	source, clock := opts.Shards, opts.Clock
+	level := &propose.LevelGate{Shards: source, Forming: opts.Forming}
+	guarded := quota.Backend{Source: source, Proposer: opts.Proposer, Admitter: opts.Admitter, TaskRunner: opts.Tasks}
+	gate := quota.NewGate(guarded, opts.StorageFull)
+	shards := propose.Client{Sharding: source, Viewer: source, Proposer: gate}
 	eval := &timetable.Evaluator{Calendar: opts.Calendar, Slots: timetable.NewEvalSlots(), MaxFires: uint64(opts.MaxFiresPerDay)}
-	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(b, opts.ClusterID), opts.Logger
+	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(source, opts.ClusterID), opts.Logger
 	eventLog.Follow(opts.Growth)
-	consumers := opts.Consumers
-	if opts.Access != nil {
-		consumers = events.TokenGrantStore{ConsumerStore: consumers, Records: opts.Access}
-	}
-	lastSplit, lastAuto := func() backend.Split { return backend.Split{} }, func() *backend.AutoSplit { return nil }
-	if opts.Splitter != nil {
-		lastSplit, lastAuto = opts.Splitter.Last, opts.Splitter.LastAutoSplit
-	}
+	consumers := events.TokenGrantStore{ConsumerStore: opts.Consumers, Records: opts.Access}
 	logs := workers.LogIntake{Level: level, StorageFull: opts.StorageFull, Count: opts.CountLogLines}
 	jobService := &jobs.Service{
-		Shards: shards, Level: level, Admitter: gate, Clock: b, Eval: eval, MaxPayload: opts.MaxPayloadBytes, HasKeyLimits: opts.HasKeyLimits,
-		KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
+		Shards: shards, Level: level, Admitter: gate, Clock: clock, Eval: eval, MaxPayload: opts.MaxPayloadBytes,
+		HasKeyLimits: opts.HasKeyLimits, KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
 	}
 	return &services{
 		level: level,
 		jobs:  jobService,
 		executions: &executions.Service{
-			Shards: shards, Level: level, Tasks: gate, Clock: b, MaxPayload: opts.MaxPayloadBytes, Events: eventLog,
+			Shards: shards, Level: level, Tasks: gate, Clock: clock, MaxPayload: opts.MaxPayloadBytes, Events: eventLog,
 			Stopping: opts.Stopping, Log: log,
 		},
 		activity: &activity.Service{
-			Shards: b, Clock: b, Events: eventLog, Stopping: opts.Stopping, Workers: opts.ClusterWorkers, Throughput: opts.Throughput,
-			Counter: query.NewLoadCounter(b, opts.Calendar, query.DefaultLoadBudget),
+			Shards: source, Clock: clock, Events: eventLog, Stopping: opts.Stopping, Workers: opts.ClusterWorkers,
+			Throughput: opts.Throughput, Counter: query.NewLoadCounter(source, opts.Calendar, query.DefaultLoadBudget),
 		},
-		schedules: &schedules.Service{Shards: b, Clock: b, Eval: eval},
+		schedules: &schedules.Service{Shards: source, Clock: clock, Eval: eval},
 		workers: &workers.Service{
-			Shards: shards, Poller: b, Clock: b, Claims: claims, Roster: opts.Workers, Logs: logs, Level: level, Children: jobService, Log: log,
-			Journals: opts.Journals, Stopping: opts.Stopping,
+			Shards: shards, Poller: opts.Poller, Clock: clock, Claims: claims, Roster: opts.Workers, Logs: logs, Level: level,
+			Children: jobService, Log: log, Journals: opts.Journals, Stopping: opts.Stopping,
 		},
-		queues:  &queues.Service{Store: b, Shards: b, Clock: b, Claims: claims, Workers: opts.ClusterWorkers, Level: level},
-		tenants: &tenants.Service{Store: b, Usage: b, Clock: b},
-		pauses:  &pauses.Service{Store: b, Clock: b},
-		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: gate, Clock: b, Log: log},
+		queues: &queues.Service{
+			Store: opts.Queues, Shards: source, Clock: clock, Claims: claims, Workers: opts.ClusterWorkers, Level: level,
+		},
+		tenants: &tenants.Service{Store: opts.Tenants, Usage: opts.Admitter, Clock: clock},
+		pauses:  &pauses.Service{Store: opts.Pauses, Clock: clock},
+		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: gate, Clock: clock, Log: log},
 		cluster: &cluster.Service{
-			Status: b, Operator: b, Verifier: b, Clock: b, Shards: b, LastSplit: lastSplit, LastAutoSplit: lastAuto, Regions: opts.Regions,
+			Status: opts.Status, Operator: opts.Operator, Verifier: opts.Verifier, Clock: clock, Shards: source,
+			Splits: opts.Splitter, Regions: opts.Regions,
 		},
-		events:      &events.Service{Log: eventLog, Clock: b, Stopping: opts.Stopping},
-		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: b},
+		events:      &events.Service{Log: eventLog, Clock: clock, Stopping: opts.Stopping},
+		consumers:   &events.Consumers{Store: consumers, Log: eventLog, Clock: clock},
 		credentials: &credentials.Service{Store: opts.Access},
 		audit:       &audit.Service{Reader: opts.AuditReader},
-		backups:     &backups.Service{Source: opts.Backups, Shards: b},
-		restores:    &restores.Service{Shards: shards, Clock: b, Log: log, AwaitedNodes: opts.AwaitedNodes},
-		undeletes:   &undeletes.Service{Shards: shards, Tenants: b, Clock: b},
-		reconciler:  &reconciliation.Service{Shards: b, Clock: b, Calendar: opts.Calendar},
+		backups:     &backups.Service{Source: opts.Backups, Shards: source},
+		restores:    &restores.Service{Shards: shards, Clock: clock, Log: log, AwaitedNodes: opts.AwaitedNodes},
+		undeletes:   &undeletes.Service{Shards: shards, Tenants: opts.Tenants, Clock: clock},
+		reconciler:  &reconciliation.Service{Shards: source, Clock: clock, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},
 		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover, RequireLevel: level.RequireLevel},
@@ -119,8 +114,8 @@ func newServices(b Backend, opts Options) *services {
 }
 
 // methods lists the handler of every call. A handler's request type says which call it serves.
-func (s *services) methods(opts Options) []*transport.Method {
-	always := []*transport.Method{
+func (s *services) methods() []*transport.Method {
+	return []*transport.Method{
 		transport.Unary(s.jobs.CreateJob), transport.Unary(s.jobs.BatchCreateJobs), transport.Unary(s.jobs.GetJob),
 		transport.Unary(s.jobs.ListJobs), transport.Unary(s.jobs.UpdateJob), transport.Unary(s.jobs.PutJob),
 		transport.Unary(s.jobs.PauseJob), transport.Unary(s.jobs.ResumeJob), transport.Unary(s.jobs.DeleteJob),
@@ -157,7 +152,7 @@ func (s *services) methods(opts Options) []*transport.Method {
 		transport.Unary(s.cluster.VerifyCluster), transport.Unary(s.cluster.GetClock), transport.Unary(s.cluster.AdvanceClock),
 
 		transport.Unary(s.activity.ListWorkers), transport.Unary(s.activity.ListUpcomingRuns), transport.Unary(s.activity.GetUpcomingLoad),
-		transport.Unary(s.activity.ListTaskFigures), transport.Unary(s.activity.GetTaskFigures),
+		transport.Unary(s.activity.ListTaskFigures), transport.Unary(s.activity.GetTaskFigures), transport.Unary(s.activity.GetThroughput),
 		transport.Unary(s.activity.WaitJob), transport.Unary(s.activity.ListFailures), transport.Unary(s.activity.ExplainJob),
 
 		transport.Unary(s.restores.GetQuarantine), transport.Unary(s.restores.ReleaseQuarantine),
@@ -170,31 +165,25 @@ func (s *services) methods(opts Options) []*transport.Method {
 
 		transport.Unary(credentials.WhoAmI),
 		transport.Unary(s.workers.ListItems),
+
+		transport.Unary(s.consumers.Create), transport.Unary(s.consumers.Get), transport.Unary(s.consumers.List),
+		transport.Unary(s.consumers.Commit), transport.Unary(s.consumers.Reset), transport.Unary(s.consumers.Delete),
+
+		transport.Unary(s.credentials.SetAuthMode), transport.Unary(s.credentials.CreateToken), transport.Unary(s.credentials.ListTokens),
+		transport.Unary(s.credentials.RevokeToken), transport.Unary(s.credentials.PutBinding), transport.Unary(s.credentials.ListBindings),
+		transport.Unary(s.credentials.DeleteBinding),
+
+		transport.Unary(s.audit.ListAuditRecords),
+
+		transport.Unary(s.backups.GetBackupLayout), transport.Unary(s.backups.ExportShard), transport.Unary(s.backups.ExportControlRecords),
+		transport.Unary(s.backups.RecordBackup),
+
+		transport.Unary(s.repairs.PlanRepair), transport.Unary(s.repairs.ApplyRepair),
+
+		transport.Unary(s.splits.SplitShard), transport.Unary(s.splits.CancelSplit), transport.Unary(s.splits.GetSplit),
+		transport.Unary(s.splits.GetAutoSplit), transport.Unary(s.splits.UpdateAutoSplit),
+
+		transport.Unary(s.regions.GetRegions), transport.Unary(s.regions.SetRegions), transport.Unary(s.regions.SwitchOver),
+		transport.Unary(s.regions.FailOver),
 	}
-	const withoutRegions = "this server was built without regions"
-	return slices.Concat(always,
-		transport.OnlyIf(opts.Throughput != nil, "this server does not record throughput",
-			transport.Unary(s.activity.GetThroughput)),
-		transport.OnlyIf(opts.Consumers != nil, "this server was built without a store for event consumers",
-			transport.Unary(s.consumers.Create), transport.Unary(s.consumers.Get), transport.Unary(s.consumers.List),
-			transport.Unary(s.consumers.Commit), transport.Unary(s.consumers.Reset), transport.Unary(s.consumers.Delete)),
-		transport.OnlyIf(opts.Access != nil, "this server was set up without a store for tokens and bindings; use a node that runs `carillon serve`",
-			transport.Unary(s.credentials.SetAuthMode), transport.Unary(s.credentials.CreateToken), transport.Unary(s.credentials.ListTokens),
-			transport.Unary(s.credentials.RevokeToken), transport.Unary(s.credentials.PutBinding), transport.Unary(s.credentials.ListBindings),
-			transport.Unary(s.credentials.DeleteBinding)),
-		transport.OnlyIf(opts.AuditReader != nil, "this server was built without an audit log",
-			transport.Unary(s.audit.ListAuditRecords)),
-		transport.OnlyIf(opts.Backups != nil, "this server was built without backups",
-			transport.Unary(s.backups.GetBackupLayout), transport.Unary(s.backups.ExportShard), transport.Unary(s.backups.ExportControlRecords),
-			transport.Unary(s.backups.RecordBackup)),
-		transport.OnlyIf(opts.Repairer != nil, "this server was built without repair",
-			transport.Unary(s.repairs.PlanRepair), transport.Unary(s.repairs.ApplyRepair)),
-		transport.OnlyIf(opts.Splitter != nil, "this server was built without shard splits",
-			transport.Unary(s.splits.SplitShard), transport.Unary(s.splits.CancelSplit), transport.Unary(s.splits.GetSplit),
-			transport.Unary(s.splits.GetAutoSplit), transport.Unary(s.splits.UpdateAutoSplit)),
-		transport.OnlyIf(opts.Regions != nil, withoutRegions, transport.Unary(s.regions.GetRegions)),
-		transport.OnlyIf(opts.Regions != nil && opts.RegionOperator != nil, withoutRegions,
-			transport.Unary(s.regions.SetRegions), transport.Unary(s.regions.SwitchOver)),
-		transport.OnlyIf(opts.Failover != nil, withoutRegions, transport.Unary(s.regions.FailOver)),
-	)
 }

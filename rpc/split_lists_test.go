@@ -231,7 +231,6 @@ func TestASplitDuringAReadDoesNotChangeItsResult(t *testing.T) {
 			return len(query.FinishedJobs(ctx, s.node, jobs))
 		},
 		"level":      func(s *splitScene) any { return must(query.HasLevel(ctx, s.node, fsm.MaxLevel)) },
-		"key limits": func(s *splitScene) any { return must(query.HasKeyLimits(ctx, s.node, "unserved")) },
 		"quarantine": func(s *splitScene) any { return must(query.Quarantine(ctx, s.node)).State },
 	} {
 		s := newFilledSplitScene(t)

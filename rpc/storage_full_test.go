@@ -15,7 +15,7 @@ const tenantIsFull = "the tenant has used up its stored bytes"
 func newStorageScene(t *testing.T) *guardedScene {
 	g := newGuardedScene(t)
 	storageFull := func(_ uint32, tenant string) string { return g.b.full[tenant] }
-	g.handler = withHandlers(must(assemble(g.b, Options{Logger: testLogger(t), Authenticator: g, StorageFull: storageFull})))
+	g.handler = withHandlers(must(assembleOn(g.b, Options{Logger: testLogger(t), Authenticator: g, StorageFull: storageFull})))
 	return g
 }
 

@@ -40,12 +40,12 @@ type api struct {
 	client *http.Client
 }
 
-func newAPI(t *testing.T, b Backend, opts Options) *api {
+func newAPI(t *testing.T, b testBackend, opts Options) *api {
 	t.Helper()
 	if opts.Logger == nil {
 		opts.Logger = testLogger(t)
 	}
-	h, err := NewHandler(b, opts)
+	h, err := handlerOn(b, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestMessagesAreBounded(t *testing.T) {
 // What a node works on at once is bounded; beyond it calls are shed with a hint, in their protocol's form.
 func TestInflightBytesAreBounded(t *testing.T) {
 	b := newFakeBackend(1)
-	h, err := assemble(b, Options{Logger: testLogger(t)})
+	h, err := assembleOn(b, Options{Logger: testLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -379,7 +379,7 @@ func TestCORSIsOffByDefault(t *testing.T) {
 
 func TestOptionsAreChecked(t *testing.T) {
 	for _, n := range []int{-1, limits.LargestMaxPayloadBytes + 1} {
-		if _, err := NewHandler(newFakeBackend(1), Options{MaxPayloadBytes: n}); err == nil {
+		if _, err := handlerOn(newFakeBackend(1), Options{MaxPayloadBytes: n}); err == nil {
 			t.Errorf("MaxPayloadBytes %d was accepted", n)
 		}
 	}

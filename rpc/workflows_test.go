@@ -11,6 +11,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 const failsPermanently = `"failed":{"error":"secret error","nonRetryable":true}`
@@ -128,9 +129,9 @@ func TestOnlyWorkflowsReserveTheHeadersOfSteps(t *testing.T) {
 
 func TestAWorkflowAndItsPayloadMustFitIntoOneCommand(t *testing.T) {
 	s := newScene(t, 1)
-	s.jobHandlers.MaxPayload = LargestMaxPayloadBytes
+	s.jobHandlers.MaxPayload = limits.LargestMaxPayloadBytes
 	steps := []*carillonv1.Step{{Name: "a", Payload: make([]byte, fsm.MaxWorkflowBytes-stepOverhead)}}
-	tooLarge := make([]byte, LargestMaxPayloadBytes-fsm.MaxWorkflowBytes+1)
+	tooLarge := make([]byte, limits.LargestMaxPayloadBytes-fsm.MaxWorkflowBytes+1)
 	s.create(&carillonv1.JobSpec{Id: "a", Schedule: hourly(), Steps: steps, Payload: tooLarge[1:]})
 	wantViolation(t, job(func(j *carillonv1.JobSpec) { j.Steps, j.Payload = steps, tooLarge })(s.testServer), "job.payload")
 	wantViolation(t, errorAlone(s.UpdateJob(t.Context(), &carillonv1.UpdateJobRequest{Id: "a", Job: &carillonv1.JobPatch{Payload: tooLarge}})), "job.payload")

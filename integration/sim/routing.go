@@ -54,7 +54,7 @@ func newRouting(n *node) *routing {
 		Dial: func(store string) (string, bool) { return store, true },
 	})
 	r.poller = route.NewPoller(r.router, route.PollerConfig{
-		Leaders: r.leaders, Stores: r.otherStores, Map: func() shard.Sharding { return n.shards.Current() }, Faults: c.cfg.Faults.Route,
+		Leaders: r.leaders, Stores: r.otherStores, Map: n.shards, Faults: c.cfg.Faults.Route,
 		Interested: func() { n.when(always, r.broadcastInterest, nil) },
 		MinShare:   1 + int(c.cfg.Seed%2), // the simulated workers claim at most five executions
 	})

@@ -128,7 +128,7 @@ var _ route.Env = env{}
 
 func (e env) Now() time.Time { return time.UnixMicro(e.n.c.now) }
 
-// Sleep is called for a claim only by route.FindLeases, while it waits for a shard.
+// Sleep is called for a claim only by route's findLeases, while it waits for a shard.
 func (e env) Sleep(ctx context.Context, d time.Duration) error {
 	c := e.n.c
 	if call := exchangeOf(ctx); call != nil && call.waitingSince == 0 {

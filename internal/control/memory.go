@@ -106,14 +106,6 @@ func (m *Memory) PlantLeader(r LeaderRecord) {
 	m.notify([]memoryEvent{{leader: &r}})
 }
 
-// DropMap removes the cluster's identity, shards and map, as if the control plane had been wiped.
-func (m *Memory) DropMap() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.seed, m.split, m.autoSplit = nil, SplitRecord{}, AutoSplitRecord{}
-	clear(m.shards)
-}
-
 // Plane returns a new view of m for one process.
 func (m *Memory) Plane() *MemoryPlane { return &MemoryPlane{m: m} }
 

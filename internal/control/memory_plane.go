@@ -19,7 +19,7 @@ type MemoryPlane struct {
 	beatsAtLapse uint64
 }
 
-var _ FullPlane = (*MemoryPlane)(nil)
+var _ Plane = (*MemoryPlane)(nil)
 
 // Lapse expires the store's lease, which deletes its leader records and ends its term as the controller. The first
 // AcquireLeaders or Campaign after the next Beat obtains a new lease.
@@ -40,9 +40,6 @@ func (p *MemoryPlane) Lapse() {
 	m.mu.Unlock()
 	m.notify(append(events, memoryEvent{stores: true}))
 }
-
-// Beats counts the calls of Beat, for tests of the loop that must call it.
-func (p *MemoryPlane) Beats() uint64 { return p.beats.Load() }
 
 func (p *MemoryPlane) Beat() { p.beats.Add(1) }
 
@@ -345,7 +342,7 @@ func (p *MemoryPlane) Run(ctx context.Context) error {
 	return nil
 }
 
-// RemoveTombstone implements FullPlane.
+// RemoveTombstone implements Plane.
 func (p *MemoryPlane) RemoveTombstone(ctx context.Context, s Setting) error {
 	p.m.mu.Lock()
 	defer p.m.mu.Unlock()

@@ -63,7 +63,7 @@ func (p *MemoryPlane) putRecordLocked(ctx context.Context, r Record) error {
 	return nil
 }
 
-// WatchRegions implements RegionsWatcher.
+// WatchRegions implements Plane.
 func (p *MemoryPlane) WatchRegions(ctx context.Context, fn func(Regions)) error {
 	return p.m.watch(ctx, &memoryWatcher{regions: fn})
 }

@@ -2,7 +2,7 @@
 // and actual placement of replicas, the leader of each shard, the settings of queues and tenants, and the pause rules.
 // Jobs, executions and worker leases belong to the shards and are never stored here. It does not depend on etcd.
 //
-// The [FullPlane] interface has two implementations. Package etcdplane has the one that a server uses. [Memory] is
+// The [Plane] interface has two implementations. Package etcdplane has the one that a server uses. [Memory] is
 // synchronous, starts no goroutine and can inject failures; it serves tests, simulations and embedded test servers.
 // Both call the rules in this package, such as [SuccessorShard]. Package node creates one plane per process, and a
 // [Keeper] that manages the leader leases of the shards which that process leads.
@@ -12,9 +12,6 @@
 //
 // Leader fencing does not depend on the control plane: a leader is fenced by its raft term in the shard's own state. A
 // shard with a raft majority keeps working while the control plane is unavailable. See docs/internals/replication.md.
-//
-// The public package node/control has aliases of most types here and in the two subpackages, so an exported method or
-// field of such a type is permanent API. That is why the server's own helpers, such as [IsUp], are functions.
 //
 // # Concurrency
 //
@@ -84,6 +81,12 @@ func (e *VersionError) Error() string {
 
 // Plane is one process's client of the control plane. Its methods are safe for concurrent use.
 type Plane interface {
+	RecordPlane
+	RegistryPlane
+	AccessPlane
+	SplitPlane
+	ReplicaDropper
+
 	// Bootstrap creates the cluster's identity, shards and slot map, once. A later call, even by another store or with
 	// a different number of shards, only completes a bootstrap that a crash interrupted. It must be called only for a
 	// store that holds no shard yet. Errors: ErrOtherCluster, ErrUnavailable.
@@ -146,6 +149,13 @@ type Plane interface {
 	ListSettings(ctx context.Context, kind SettingKind) ([]Setting, error)
 	// WatchSettings is like WatchLeaders, for settings.
 	WatchSettings(ctx context.Context, fn func(Setting)) error
+	// RemoveTombstone removes a deleted setting, unless it has changed. The caller must have passed its version to
+	// RaiseSettingsFloor. Errors: ErrUnavailable.
+	RemoveTombstone(ctx context.Context, s Setting) error
+
+	// WatchRegions calls fn with the record if it exists, and then after each change. When ctx ends, it returns ctx's error. fn must
+	// neither block nor call the plane.
+	WatchRegions(ctx context.Context, fn func(Regions)) error
 
 	// Health reports the state of the control plane. It never fails, because unavailability is part of the report.
 	Health(ctx context.Context) Health
@@ -153,23 +163,8 @@ type Plane interface {
 	Run(ctx context.Context) error
 }
 
-// FullPlane is everything that both implementations offer. The server's own code passes it around, so that the compiler checks each
-// use of a part. The parts are separate interfaces because Plane is released and cannot gain methods.
-type FullPlane interface {
-	Plane
-	RecordPlane
-	RegistryPlane
-	AccessPlane
-	SplitPlane
-	RegionsWatcher
-	ReplicaDropper
-	// RemoveTombstone removes a deleted setting, unless it has changed. The caller must have passed its version to
-	// RaiseSettingsFloor. Errors: ErrUnavailable.
-	RemoveTombstone(ctx context.Context, s Setting) error
-}
-
 // Restorer is a control plane that keeps its data apart from the shards, and can be rebuilt from their copies. It is not part of
-// FullPlane, because the plane in memory cannot lose data.
+// Plane, because the plane in memory cannot lose data.
 type Restorer interface {
 	RecordPlane
 	RestoreMap(ctx context.Context, m *Map, store string) (bool, error)

@@ -45,13 +45,6 @@ func SwitchoverPhaseOf(r Regions) SwitchoverPhase {
 	return r.Switchover.Phase
 }
 
-// RegionsWatcher follows RegionsRecord. Etcd and MemoryPlane implement it.
-type RegionsWatcher interface {
-	// WatchRegions calls fn with the record if it exists, and then after each change. When ctx ends, it returns ctx's error. fn must
-	// neither block nor call the plane.
-	WatchRegions(ctx context.Context, fn func(Regions)) error
-}
-
 // GetRegions reads RegionsRecord. Errors: ErrUnavailable.
 func GetRegions(ctx context.Context, p RecordReader) (Regions, error) {
 	record, err := p.GetRecord(ctx, RegionsRecord)

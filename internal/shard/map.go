@@ -18,8 +18,6 @@ type Map struct {
 	// splits led from first to this map. Both are nil before the first split.
 	first  *Map
 	splits []Split
-	// external places the jobs of a map that MapOf has made for another implementation of Sharding.
-	external Sharding
 }
 
 // NewMap returns a map of the shards ids, which must be in ascending order. Every slot must belong to one of them.
@@ -59,9 +57,6 @@ func (m *Map) Has(id uint32) bool {
 
 // ShardOf returns the shard that holds a job and its executions.
 func (m *Map) ShardOf(tenant, jobID string) uint32 {
-	if m.external != nil {
-		return m.external.ShardOf(tenant, jobID)
-	}
 	return m.slots[fsm.Slot(tenant, jobID)]
 }
 
@@ -73,30 +68,18 @@ func (m *Map) Equal(o *Map) bool {
 	return m.version == o.version && *m.slots == *o.slots && slices.Equal(m.ids, o.ids) && slices.Equal(m.splits, o.splits)
 }
 
-// unknownSlots are the slots of a map of an external Sharding.
-var unknownSlots [fsm.Slots]uint32
-
-// MapOf returns the current map of s. A Sharding that is neither a Mapper nor a Map, such as another program's rpc.Backend, cannot
-// split. Its map has version 0, asks it for the shard of each job, and assigns no slots.
-func MapOf(s Sharding) *Map {
-	switch s := s.(type) {
-	case Mapper:
-		return s.Current()
-	case *Map:
-		return s
-	}
-	return &Map{ids: s.Shards(), slots: &unknownSlots, external: s}
-}
+// Current returns m, so that a Map is a Sharding that never changes.
+func (m *Map) Current() *Map { return m }
 
 // WithMap calls op with the current map of s, and again with the newer map whenever it fails with *Retired.
 func WithMap[T any](s Sharding, op func(*Map) (T, error)) (T, error) {
-	for m := MapOf(s); ; {
+	for m := s.Current(); ; {
 		result, err := op(m)
 		if !IsRetired(err) {
 			return result, err
 		}
 		used := m
-		if m = MapOf(s); m.version <= used.version {
+		if m = s.Current(); m.version <= used.version {
 			return result, err
 		}
 	}

@@ -7,17 +7,12 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Sharding maps jobs to shards.
+// Sharding maps jobs to shards. Shards split, so two calls may see different maps.
 type Sharding interface {
 	// Shards returns the ids of the cluster's shards in ascending order. The caller must not change the slice.
 	Shards() []uint32
 	// ShardOf returns the shard that holds a job and its executions.
 	ShardOf(tenant, jobID string) uint32
-}
-
-// Mapper is a Sharding whose shards can split. A type that wraps a Sharding must implement it, or MapOf cannot see the splits.
-type Mapper interface {
-	Sharding
 	// Current returns the newest map.
 	Current() *Map
 }

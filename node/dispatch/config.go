@@ -88,10 +88,6 @@ type Config struct {
 	MaxReady int
 	// MaxPolls bounds the waiting polls. Default 20,000.
 	MaxPolls int
-	// Deprecated: RoundsPerSecond and RoundBurst have no effect. Rounds are paced by the commits of their entries.
-	RoundsPerSecond, RoundBurst int
-	// Deprecated: Quantum has no effect.
-	Quantum time.Duration
 	// Tick is the period in which due timers are collected so that they fire together. It is rounded down to
 	// milliseconds. The default of 1 ms fires every timer as it falls due.
 	Tick time.Duration
@@ -106,8 +102,6 @@ type Config struct {
 	CongestedLeases int
 	// Linger is how long a non-blocking poll may wait for a round to take the work that it found. Default 20 ms.
 	Linger time.Duration
-	// Deprecated: MinBatch has no effect. A poll that has a lease does not wait for more.
-	MinBatch int
 	// Clock is a monotonic clock that keeps running. It measures Grace and other delays. The default is
 	// time.Now. A caller that supplies another clock must call Plan and Load instead of Run.
 	Clock func() time.Time
@@ -130,10 +124,6 @@ type Config struct {
 	// Planned is called after each plan, so that a caller can recheck Quiet. It is called on the planner's goroutine
 	// without the lock and must not block. The default does nothing.
 	Planned func()
-	// NewHeads is never called.
-	//
-	// Deprecated: store.Shard reads ahead by itself.
-	NewHeads func(shard uint32, runs []fsm.KeyRun)
 	// IsAmbiguous reports whether a proposal that failed with err may still be applied under the next leader. The
 	// default returns false.
 	IsAmbiguous func(err error) bool

@@ -22,9 +22,6 @@ type Counters struct {
 	LeasesReleased, ReleasesDropped uint64
 	// Congested counts the times that a saturated node postponed making a shard's due jobs ready.
 	Congested uint64
-	// Deferrals and Bypassed are always 0.
-	Deferrals uint64
-	Bypassed  uint64
 	// Hints counts the queue names sent to other nodes in hints.
 	Hints uint64
 }

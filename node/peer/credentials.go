@@ -69,13 +69,9 @@ type Credentials struct {
 	onMismatch MismatchFunc
 }
 
-// NewCredentials derives the cluster's CA from the secret and makes a new key and certificate for the store.
-func NewCredentials(secret Secret, store string) (*Credentials, error) {
-	return NewCredentialsAfter(secret, store, Failover{}, func(Failover, bool) {})
-}
-
-// NewCredentialsAfter is NewCredentials for a store whose last failover is given. They refuse peers with another one.
-func NewCredentialsAfter(secret Secret, store string, last Failover, onMismatch MismatchFunc) (*Credentials, error) {
+// NewCredentials derives the cluster's CA from the secret and makes a new key and certificate for the store. They refuse peers whose
+// last failover is not last, and report them to onMismatch.
+func NewCredentials(secret Secret, store string, last Failover, onMismatch MismatchFunc) (*Credentials, error) {
 	c, err := newCredentials(secret, store, last)
 	if err != nil {
 		return nil, fmt.Errorf("make node certificate: %w", err)

@@ -12,7 +12,7 @@ func TestNodesConnectOnlyAfterTheSameFailover(t *testing.T) {
 	secret, first := Secret{value: []byte("a secret that all these nodes share")}, Failover{"cluster", 2, "first"}
 	after := func(f Failover) (*Credentials, chan Failover) {
 		seen := make(chan Failover, 2)
-		c, err := NewCredentialsAfter(secret, "store", f, func(theirs Failover, _ bool) { seen <- theirs })
+		c, err := NewCredentials(secret, "store", f, func(theirs Failover, _ bool) { seen <- theirs })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -126,11 +126,11 @@ func TestTLSFiles(t *testing.T) {
 
 func TestCredentialsOfNoStore(t *testing.T) {
 	for _, store := range []string{"", strings.Repeat("x", maxStoreName+1)} {
-		if _, err := NewCredentials(testSecret(t, "one"), store); err == nil {
+		if _, err := NewCredentials(testSecret(t, "one"), store, Failover{}, func(Failover, bool) {}); err == nil {
 			t.Errorf("made credentials for a store of %d bytes", len(store))
 		}
 	}
-	if _, err := NewCredentials(Secret{}, "s1"); err == nil {
+	if _, err := NewCredentials(Secret{}, "s1", Failover{}, func(Failover, bool) {}); err == nil {
 		t.Error("made credentials of no secret")
 	}
 }
@@ -146,7 +146,7 @@ func testSecret(t testing.TB, which string) Secret {
 
 func testCredentials(t testing.TB, secret, store string) *Credentials {
 	t.Helper()
-	c, err := NewCredentials(testSecret(t, secret), store)
+	c, err := NewCredentials(testSecret(t, secret), store, Failover{}, func(Failover, bool) {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,7 +38,7 @@ func credentialsOfFile(t *testing.T, content string) *Credentials {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := NewCredentials(secret, "s1")
+	c, err := NewCredentials(secret, "s1", Failover{}, func(Failover, bool) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func credentialsOfFile(t *testing.T, content string) *Credentials {
 // releasedCredentials are those of version 0.1.0: one CA from the undecoded file, and no intermediate.
 func releasedCredentials(t *testing.T, content string) *Credentials {
 	t.Helper()
-	c, err := NewCredentials(Secret{value: []byte(strings.TrimSpace(content))}, "s1")
+	c, err := NewCredentials(Secret{value: []byte(strings.TrimSpace(content))}, "s1", Failover{}, func(Failover, bool) {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -235,7 +235,7 @@ func (c *cluster) withPollers(stores ...string) {
 	}
 	for _, n := range c.nodes {
 		n.poller = NewPoller(n.router, PollerConfig{
-			Leaders: func() []string { return stores }, Shards: len(stores), ShardOf: shardOf,
+			Leaders: func() []string { return stores }, Map: numbered(len(stores)),
 			Stores: func() []string {
 				return slices.DeleteFunc(slices.Clone(stores), func(s string) bool { return s == n.store })
 			},

@@ -26,7 +26,7 @@ type Local interface {
 	Offers(queues []string) []string
 	Held(claimID string) (leases []*storagev1.Execution, shards []uint32, err error)
 	Release(leases []*storagev1.Execution)
-	// View is rpc.Backend's View on this node's own replica. It fails if the node has no replica of the shard, or one that
+	// View is shard.Viewer's View on this node's own replica. It fails if the node has no replica of the shard, or one that
 	// has never received its data.
 	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
 }

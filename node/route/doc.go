@@ -10,7 +10,7 @@
 // # Commands
 //
 // Router sends a command again only if it certainly had no effect, for example because the node was not the leader. If the
-// outcome is unknown, the caller gets an ambiguous rpc.Unavailable and retries with the same idempotency key.
+// outcome is unknown, the caller gets an ambiguous shard.Unavailable and retries with the same idempotency key.
 //
 // # Claims
 //
@@ -23,7 +23,7 @@
 //
 // A worker drops its claim id with the first response, so a lease that is missing from that response reaches no worker. A claim
 // that may have such leases, because it is a retry or because a call or proposal had an ambiguous outcome, is therefore
-// answered only after every shard has reported its leases or a timeout has passed. See FindLeases and ADR 0027.
+// answered only after every shard has reported its leases or a timeout has passed. See findLeases and ADR 0027.
 //
 // # Concurrency
 //

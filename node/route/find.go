@@ -17,8 +17,8 @@ import (
 // errNoShardReports is the reason given when no shard reports on a claim in time.
 var errNoShardReports = errors.New("no shard has a leader")
 
-// FindLeases collects the live leases of a claim. It calls look repeatedly until the given number of shards have reported in
-// one call, and whole is true if they have.
+// findLeases collects the live leases of a claim. It calls look repeatedly until isWhole accepts the shards that have reported in
+// one call, which are sorted and distinct. whole is true if it has.
 //
 // A claim ends with its first response. A lease that is missing from that response reaches no worker: it occupies a slot
 // under its queue's concurrency limit until it expires, and then counts as an attempt. That is why a claim that may have
@@ -27,13 +27,6 @@ var errNoShardReports = errors.New("no shard has a leader")
 // One unavailable shard must not block the others, so the wait ends 3 s after any shard first reports, or after a third of
 // the duration of a lease that was found, if that is sooner. If no shard reports for 3 s, look fails or ctx ends, the error
 // is an ambiguous shard.Unavailable, and the worker must retry the same claim.
-func FindLeases(
-	ctx context.Context, shards int, look func() (*clusterv1.HeldResponse, error),
-) (leases []*storagev1.Execution, whole bool, err error) {
-	return findLeases(ctx, systemEnv{}, func(reported []uint32) bool { return len(reported) >= shards }, look)
-}
-
-// findLeases is FindLeases until isWhole accepts the shards that have reported, which are sorted and distinct.
 func findLeases(
 	ctx context.Context, env Env, isWhole func(reported []uint32) bool, look func() (*clusterv1.HeldResponse, error),
 ) (leases []*storagev1.Execution, whole bool, err error) {
@@ -171,14 +164,14 @@ func (f *pollCall) resolveAmbiguous() error {
 	return err
 }
 
-// find runs FindLeases for this claim, once or, with everySlot, until the shards that report cover all slots.
+// find runs findLeases for this claim, once or, with everySlot, until the shards that report cover all slots.
 //
 // Only the shards of the node's newest map count, which may change during the search: a sealed parent never reports, and a deposed
 // leader of it would not know of its children's leases.
 func (f *pollCall) find(everySlot bool) (leases []*storagev1.Execution, whole bool, err error) {
 	isWhole := func(reported []uint32) bool {
 		return !everySlot || f.p.cfg.Faults.ClaimsSkipShards ||
-			!slices.ContainsFunc(f.p.cfg.Map().Shards(), func(id uint32) bool { return !slices.Contains(reported, id) })
+			!slices.ContainsFunc(f.p.cfg.Map.Shards(), func(id uint32) bool { return !slices.Contains(reported, id) })
 	}
 	return findLeases(f.ctx, f.p.env, isWhole, f.queryLeases)
 }

@@ -45,7 +45,8 @@ func TestHowLongShardsAreWaitedFor(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				leases, whole, err := FindLeases(t.Context(), len(test.tell), func() (*clusterv1.HeldResponse, error) {
+				isWhole := func(reported []uint32) bool { return len(reported) == len(test.tell) }
+				leases, whole, err := findLeases(t.Context(), systemEnv{}, isWhole, func() (*clusterv1.HeldResponse, error) {
 					found := &clusterv1.HeldResponse{}
 					for shard, from := range test.tell {
 						if time.Since(began) >= from {
@@ -212,7 +213,7 @@ func TestARetryWaitsForEveryShardOfTheCurrentMap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, a, b, _ := three(t)
 		live := shard.NewLiveMap(shard.EvenMap(1, 1, 2, 3))
-		a.poller = NewPoller(a.router, PollerConfig{Leaders: a.poller.cfg.Leaders, Map: func() shard.Sharding { return live.Current() }})
+		a.poller = NewPoller(a.router, PollerConfig{Leaders: a.poller.cfg.Leaders, Map: live})
 		c.lead(4, b.store)
 		b.work.add(4, "q", 2)
 		first, err := a.poller.Poll(t.Context(), poll("c1", 5, time.Minute))

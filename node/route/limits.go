@@ -69,7 +69,7 @@ const (
 	// repeatWindow is for how long after a node's loss or this node's start every first try may be a repeat. Until claimMemory
 	// has passed, one more of each worker may be.
 	repeatWindow = 2 * time.Second
-	// findTimeout is how long FindLeases waits for a shard, which is longer than an election takes. The pause between its
+	// findTimeout is how long findLeases waits for a shard, which is longer than an election takes. The pause between its
 	// queries doubles from findFirstPause to findMaxPause.
 	findTimeout    = 3 * time.Second
 	findFirstPause = 25 * time.Millisecond

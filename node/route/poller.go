@@ -27,32 +27,14 @@ type PollerConfig struct {
 	Leaders func() []string
 	// Stores returns the other stores of the cluster. It must be cheap.
 	Stores func() []string
-	// Map returns the current version of the shard map, as an rpc.Sharding that never changes. It must be cheap.
-	Map func() shard.Sharding
-	// Shards and ShardOf may be given instead of Map if the shards are fixed: their number, with ids from 1, and a job's shard.
-	Shards  int
-	ShardOf func(tenant, jobID string) uint32
+	// Map places jobs in shards.
+	Map shard.Sharding
 	// Interested is called when Interest has gained a queue, so that the leaders can be notified at once. It must not block.
 	Interested func()
 	// MinShare is the smallest number of leases per leader for which a poll that has some asks further leaders. The default is 32.
 	MinShare int
 	// Faults is set only by the simulation.
 	Faults Faults
-}
-
-// fixedMap is the map that PollerConfig.Shards and ShardOf describe.
-type fixedMap struct {
-	count   int
-	shardOf func(tenant, jobID string) uint32
-}
-
-func (m fixedMap) ShardOf(tenant, jobID string) uint32 { return m.shardOf(tenant, jobID) }
-
-func (m fixedMap) Shards() (ids []uint32) {
-	for i := range m.count {
-		ids = append(ids, uint32(i+1))
-	}
-	return ids
 }
 
 // Poller serves the claims that workers send to this node, with leases from all leaders. Its methods are safe for concurrent
@@ -84,9 +66,6 @@ func NewPoller(router *Router, cfg PollerConfig) *Poller {
 	if cfg.Stores == nil {
 		cfg.Stores = func() []string { return nil }
 	}
-	if cfg.Map == nil {
-		cfg.Map = func() shard.Sharding { return fixedMap{cfg.Shards, cfg.ShardOf} }
-	}
 	cfg.MinShare = cmp.Or(cfg.MinShare, defaultMinShare)
 	return &Poller{
 		cfg: cfg, router: router, local: router.cfg.Local, self: router.cfg.Self, log: router.cfg.Logger,
@@ -109,7 +88,7 @@ func (p *Poller) Interest() []string { return p.hints.interest(p.env.Now()) }
 
 // Poll returns between one and req.Max leases, or none when the wait is over. A retry of a claim returns the leases that are
 // live under it. If ctx ends first, Poll releases the leases that it has collected and returns an error. Errors are those of
-// rpc.Backend. The returned slice and its executions are shared and must not be modified.
+// package shard. The returned slice and its executions are shared and must not be modified.
 func (p *Poller) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	if p.cutOff() {
 		return nil, errCutOff
@@ -164,7 +143,7 @@ func (p *Poller) cutOff() bool {
 // stops being so.
 func (p *Poller) Disturbed() { p.hints.wakeAll() }
 
-// pollError maps a poll's error to the errors of rpc.Backend.
+// pollError maps a poll's error to the errors of package shard.
 func pollError(err error) error {
 	switch {
 	case err == nil:
@@ -368,7 +347,7 @@ func (f *pollCall) collect(leases []*storagev1.Execution) {
 	}
 }
 
-// errInDoubt is dispatch.ErrInDoubt as an error of rpc.Backend.
+// errInDoubt is dispatch.ErrInDoubt as an error of package shard.
 var errInDoubt = &shard.Unavailable{Reason: dispatch.ErrInDoubt.Error(), RetryAfter: retryAfter, Ambiguous: true}
 
 // askLocal polls the local dispatcher. Closing hurry ends the wait.

@@ -28,10 +28,10 @@ type releases struct {
 // attempts. It does not block. A lease that cannot be released expires at its deadline.
 func (p *Poller) Release(leases []*storagev1.Execution) {
 	var here []*storagev1.Execution
-	m := shard.MapOf(p.cfg.Map())
 	p.releases.mu.Lock()
 	for _, e := range leases {
-		store := p.releaseAt(m, m.ShardOf(e.Tenant, e.JobId))
+		id := p.cfg.Map.ShardOf(e.Tenant, e.JobId)
+		store := p.releaseAt(p.cfg.Map.Current(), id)
 		switch {
 		case store == p.self:
 			here = append(here, e)
@@ -65,9 +65,9 @@ func (p *Poller) releaseAt(m *shard.Map, id uint32) string {
 // loadTemplates completes leases that another node has released with the templates from this node's rows. A Release call only
 // identifies each lease, but the dispatcher needs its queue and fairness key to free its slot under a concurrency limit.
 func (p *Poller) loadTemplates(ctx context.Context, local Local, leases []*storagev1.Execution) {
-	m, byShard := p.cfg.Map(), map[uint32][]*storagev1.Execution{}
+	byShard := map[uint32][]*storagev1.Execution{}
 	for _, e := range leases {
-		shard := m.ShardOf(e.Tenant, e.JobId)
+		shard := p.cfg.Map.ShardOf(e.Tenant, e.JobId)
 		byShard[shard] = append(byShard[shard], e)
 	}
 	for _, shard := range slices.Sorted(maps.Keys(byShard)) {

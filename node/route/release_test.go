@@ -37,7 +37,7 @@ func TestLeasesUnderWayWhenTheStopBeginsAreGivenBack(t *testing.T) {
 		b.mu.Lock()
 		b.local = slow
 		b.mu.Unlock()
-		p := NewPoller(a.router, PollerConfig{Leaders: func() []string { return []string{"b"} }, ShardOf: shardOf})
+		p := NewPoller(a.router, PollerConfig{Leaders: func() []string { return []string{"b"} }, Map: numbered(2)})
 		const leases = 2*maxReleasesPerCall + 1
 		var list []*storagev1.Execution
 		for i := range leases {

@@ -51,7 +51,7 @@ func (r *Router) Do(ctx context.Context, shardID uint32, cmd *storagev1.Command)
 }
 
 // DoAll sends commands to their leaders concurrently: to the local replicas for shards led here, and otherwise in one call
-// per node. It returns the outcomes in the order of the commands, with the errors of rpc.Backend. A command that had no
+// per node. It returns the outcomes in the order of the commands, with the errors of package shard. A command that had no
 // effect because it reached the wrong node is redirected at most twice. A command whose outcome is unknown is never sent
 // again.
 func (r *Router) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
@@ -373,7 +373,7 @@ func (r *Router) redirect(store string, shardID uint32, out *shard.Outcome) stri
 	return hint
 }
 
-// apiOutcome maps the outcome of a command at store to the errors of rpc.Backend.
+// apiOutcome maps the outcome of a command at store to the errors of package shard.
 func (r *Router) apiOutcome(store string, out shard.Outcome) shard.Outcome {
 	switch {
 	case out.Err != nil:
@@ -384,10 +384,10 @@ func (r *Router) apiOutcome(store string, out shard.Outcome) shard.Outcome {
 	return out
 }
 
-// APIError maps an error of this node's replicas or store to the errors of rpc.Backend. Other errors are returned unchanged.
+// APIError maps an error of this node's replicas or store to the errors of package shard. Other errors are returned unchanged.
 func APIError(err error) error { return apiError(err, true) }
 
-// apiError maps an error of a replica to the errors of rpc.Backend, and returns other errors unchanged. here says whether
+// apiError maps an error of a replica to the errors of package shard, and returns other errors unchanged. here says whether
 // the replica is on this node.
 func apiError(err error, here bool) error {
 	var notLeader *replica.NotLeaderError

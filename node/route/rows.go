@@ -23,7 +23,7 @@ import (
 
 // View calls fn once with a consistent snapshot of a shard, read from the first of stores that responds. Unless stale is
 // set, the snapshot includes every write acknowledged before the call. Each read must complete within 2 s, and the whole
-// call within 2 minutes. Errors are those of rpc.Backend, or the one that fn returns.
+// call within 2 minutes. Errors are those of package shard, or the one that fn returns.
 func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []string, fn func(fsm.Reader) error) error {
 	var err error = &shard.Unavailable{Reason: fmt.Sprintf("no store with a replica of shard %d is known", shardID), RetryAfter: retryAfter}
 	callerErr := ctx.Err

@@ -23,7 +23,7 @@ func TestARetriedClaimFollowsASplitDuringItsSearch(t *testing.T) {
 		c, a, b, _ := three(t)
 		next := splitOfThird(t)
 		live := shard.NewLiveMap(next.First())
-		a.poller = NewPoller(a.router, PollerConfig{Leaders: a.poller.cfg.Leaders, Map: func() shard.Sharding { return live.Current() }})
+		a.poller = NewPoller(a.router, PollerConfig{Leaders: a.poller.cfg.Leaders, Map: live})
 		c.lead(4, b.store)
 		c.lead(5, b.store)
 		b.work.add(5, "q", 2)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -184,4 +185,18 @@ func (w *work) counts() (ready, leased int) {
 		leased += len(held)
 	}
 	return len(w.ready), leased
+}
+
+// numberedShards places jobs with shardOf.
+type numberedShards struct{ *shard.Map }
+
+func (numberedShards) ShardOf(tenant, jobID string) uint32 { return shardOf(tenant, jobID) }
+
+// numbered returns the shards 1 to n.
+func numbered(n int) numberedShards {
+	ids := make([]uint32, n)
+	for i := range ids {
+		ids[i] = uint32(i + 1)
+	}
+	return numberedShards{shard.EvenMap(1, ids...)}
 }

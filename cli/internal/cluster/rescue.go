@@ -40,9 +40,7 @@ func rescueCommand() *cmd.Command {
 		Action: cmd.Offline(func(c *cli.Context, print *output.Printer) (err error) {
 			// Of what the databases say only errors are of interest: that other nodes are not there is known.
 			logger := print.Logger(slog.LevelError)
-			rescue, err := node.OpenRescueWithOptions(c.Context, c.String("data"), node.RescueOptions{
-				Logger: logger, Exit: os.Exit, EncryptionKeyFile: c.String("encryption-key-file"),
-			})
+			rescue, err := node.OpenRescue(c.Context, c.String("data"), c.String("encryption-key-file"), logger, os.Exit)
 			if err != nil {
 				return err
 			}

@@ -90,7 +90,7 @@ func rollOut(machines ...*machine) {
 func (m *machine) credentials() *peer.Credentials {
 	secret, err := peer.LoadSecret(m.path(secretFile))
 	check(m.t, err)
-	credentials, err := peer.NewCredentialsAfter(secret, m.name, m.failover, func(theirs peer.Failover, _ bool) {
+	credentials, err := peer.NewCredentials(secret, m.name, m.failover, func(theirs peer.Failover, _ bool) {
 		m.t.Errorf("%s has met a peer with %s", m.name, theirs)
 	})
 	check(m.t, err)

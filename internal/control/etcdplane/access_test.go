@@ -8,7 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
-func registerAtLevel(t *testing.T, p control.FullPlane, uuid string, boots uint64, level uint32) {
+func registerAtLevel(t *testing.T, p control.Plane, uuid string, boots uint64, level uint32) {
 	t.Helper()
 	s := store(uuid, boots)
 	s.Level = level

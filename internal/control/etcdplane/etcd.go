@@ -1,7 +1,7 @@
 // Package etcdplane keeps the control plane in etcd. It is the only package that imports etcd's server and client.
 //
 // [Server] is the member embedded in this process, and [Remote] is a client of the members on other nodes. [Etcd]
-// implements [control.FullPlane] through either. A node opens them when it starts. Functions such as [CheckMember]
+// implements [control.Plane] through either. A node opens them when it starts. Functions such as [CheckMember]
 // and [RescueMember] work on the directory of a member that is not running.
 //
 // # Concurrency
@@ -78,8 +78,8 @@ func (p *Etcd) UseServer(s *Server) { p.conn.Store(&connection{client: s.Client(
 func (p *Etcd) UseRemote(r *Remote) { p.conn.Store(&connection{client: r.client, remote: true}) }
 
 var (
-	_ control.FullPlane = (*Etcd)(nil)
-	_ control.Restorer  = (*Etcd)(nil)
+	_ control.Plane    = (*Etcd)(nil)
+	_ control.Restorer = (*Etcd)(nil)
 )
 
 // NewEtcd returns a Plane backed by etcd. It makes no request yet.

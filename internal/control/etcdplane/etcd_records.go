@@ -60,7 +60,7 @@ func (p *Etcd) PutRecord(ctx context.Context, r control.Record) (int64, error) {
 
 const keyRegions = keyRecords + control.RegionsRecord
 
-// WatchRegions implements RegionsWatcher.
+// WatchRegions implements Plane.
 func (p *Etcd) WatchRegions(ctx context.Context, fn func(control.Regions)) error {
 	return p.follow(ctx, keyRegions, func(kv *mvccpb.KeyValue) error {
 		r, err := decodeRegionsKey(kv)

@@ -346,7 +346,7 @@ func TestAMemberElectsItselfWhateverItsLog(t *testing.T) {
 
 func TestATermIsLostAlsoIfAnotherHasFollowedAlready(t *testing.T) {
 	server := startServer(t, ServerConfig{Dir: t.TempDir()})
-	p := bootstrapped(t, clusterOf(server, func(t *testing.T) control.FullPlane { return openEtcd(t, server) }), "a")
+	p := bootstrapped(t, clusterOf(server, func(t *testing.T) control.Plane { return openEtcd(t, server) }), "a")
 	term := controller(t, p)
 	_, err := server.Client().Delete(t.Context(), keyTerm)
 	must(t, err)

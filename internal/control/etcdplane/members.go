@@ -268,21 +268,10 @@ func changeError(err error) error {
 	return control.Unavailable(err)
 }
 
-// EnsureVoter returns when this member is a voter, and must be called at every start. A learner promotes itself once
-// it has caught up with the leader and three members have started. It keeps waiting while there are three other
-// voters. Errors: ErrRemoved, or ctx's error.
-func (s *Server) EnsureVoter(ctx context.Context) error {
-	return s.AwaitVote(ctx, func([]control.Member) bool { return false })
-}
-
-// AwaitVote is like EnsureVoter, but also promotes the member to a fourth voter if isSuccessor reports that NextVoter
-// names it.
-func (s *Server) AwaitVote(ctx context.Context, isSuccessor func([]control.Member) bool) error {
-	return s.AwaitVoteIf(ctx, func() bool { return true }, isSuccessor)
-}
-
-// AwaitVoteIf is like AwaitVote, but leaves the member a learner for as long as isEligible returns false.
-func (s *Server) AwaitVoteIf(ctx context.Context, isEligible func() bool, isSuccessor func([]control.Member) bool) error {
+// AwaitVote returns when this member is a voter, and must be called at every start. A learner promotes itself once it has caught up
+// with the leader, three members have started and isEligible returns true. While there are three other voters, it does so only if
+// isSuccessor reports that NextVoter names it. Errors: ErrRemoved, or ctx's error.
+func (s *Server) AwaitVote(ctx context.Context, isEligible func() bool, isSuccessor func([]control.Member) bool) error {
 	retry := time.NewTicker(promoteEvery)
 	defer retry.Stop()
 	for {

@@ -113,7 +113,7 @@ func (n *node) waitsToVote() {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(n.t.Context(), 3*promoteEvery)
 	defer cancel()
-	wantError(n.t, n.server.EnsureVoter(ctx), context.DeadlineExceeded)
+	wantError(n.t, n.server.AwaitVote(ctx, always, noSuccessor), context.DeadlineExceeded)
 }
 
 // isOfFullUse checks that the plane works over a member that does not vote or lead: its lease, leader leases, a term, a watch.
@@ -228,7 +228,7 @@ func TestNodesThatJoinAtTheSameTimeBothGetIn(t *testing.T) {
 	}
 	for _, n := range []*node{n1, n2, n3} {
 		must(t, n.server.Ready(t.Context()))
-		must(t, n.server.EnsureVoter(t.Context()))
+		must(t, n.server.AwaitVote(t.Context(), always, noSuccessor))
 	}
 }
 

@@ -220,7 +220,7 @@ func becomeVoters(t *testing.T, nodes ...*node) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, n := range nodes {
-		must(t, n.server.EnsureVoter(ctx))
+		must(t, n.server.AwaitVote(ctx, always, noSuccessor))
 	}
 }
 
@@ -249,3 +249,7 @@ func formCluster(t *testing.T, nodes ...*node) {
 	}
 	becomeVoters(t, nodes...)
 }
+
+func always() bool { return true }
+
+func noSuccessor([]control.Member) bool { return false }

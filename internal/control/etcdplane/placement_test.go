@@ -11,14 +11,14 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/control/placement"
 )
 
-func bootstrapped(t *testing.T, c cluster, stores ...string) control.FullPlane {
+func bootstrapped(t *testing.T, c cluster, stores ...string) control.Plane {
 	t.Helper()
 	p := openRegistered(t, c, stores[0])
 	must(t, p.Bootstrap(t.Context(), control.Seed{ClusterID: "c", Shards: 4, Stores: stores}))
 	return p
 }
 
-func controller(t *testing.T, p control.FullPlane) *control.Term {
+func controller(t *testing.T, p control.Plane) *control.Term {
 	t.Helper()
 	running(t, p.Run)
 	term, err := p.Campaign(t.Context())
@@ -26,7 +26,7 @@ func controller(t *testing.T, p control.FullPlane) *control.Term {
 	return term
 }
 
-func shardOf(t *testing.T, p control.FullPlane, id uint32) control.Shard {
+func shardOf(t *testing.T, p control.Plane, id uint32) control.Shard {
 	t.Helper()
 	m, err := p.Map(t.Context())
 	must(t, err)
@@ -363,7 +363,7 @@ func TestOnlyTheDesiredGenerationIsPublished(t *testing.T) {
 // takes over, and the first returns.
 type takeover struct {
 	t    *testing.T
-	p    control.FullPlane
+	p    control.Plane
 	term *control.Term
 }
 

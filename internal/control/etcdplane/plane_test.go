@@ -26,10 +26,10 @@ func TestMain(m *testing.M) {
 
 // cluster is one control plane under test; open makes another process's view of it.
 type cluster struct {
-	open  func(t *testing.T) control.FullPlane
+	open  func(t *testing.T) control.Plane
 	plant func(t *testing.T, r control.LeaderRecord)
 	// lapse expires the lease of a plane that was configured to require beats.
-	lapse func(t *testing.T, p control.FullPlane)
+	lapse func(t *testing.T, p control.Plane)
 	// fill makes as many queues as there may be.
 	fill func(t *testing.T)
 	// stall makes requests wait for a quorum that never comes. Requests to Memory never wait, so it does nothing there.
@@ -59,9 +59,9 @@ func everywhere(t *testing.T, spec func(t *testing.T, c cluster)) {
 func memoryCluster() cluster {
 	m := control.NewMemory()
 	return cluster{
-		open:  func(*testing.T) control.FullPlane { return m.Plane() },
+		open:  func(*testing.T) control.Plane { return m.Plane() },
 		plant: func(_ *testing.T, r control.LeaderRecord) { m.PlantLeader(r) },
-		lapse: func(_ *testing.T, p control.FullPlane) { p.(*control.MemoryPlane).Lapse() },
+		lapse: func(_ *testing.T, p control.Plane) { p.(*control.MemoryPlane).Lapse() },
 		stall: func(*testing.T) {},
 		fill: func(t *testing.T) {
 			for i := range control.MaxSettings {
@@ -74,13 +74,13 @@ func memoryCluster() cluster {
 
 func etcdCluster(t *testing.T) cluster {
 	server := startServer(t, ServerConfig{Dir: t.TempDir()})
-	return clusterOf(server, func(t *testing.T) control.FullPlane { return openEtcd(t, server) })
+	return clusterOf(server, func(t *testing.T) control.Plane { return openEtcd(t, server) })
 }
 
 func remoteCluster(t *testing.T) cluster {
 	n := newNode(t, "n1", "11111111-a")
 	n.start("")
-	return clusterOf(n.server, func(t *testing.T) control.FullPlane { return openRemote(t, n) })
+	return clusterOf(n.server, func(t *testing.T) control.Plane { return openRemote(t, n) })
 }
 
 func openRemote(t *testing.T, nodes ...*node) *Etcd {
@@ -97,14 +97,14 @@ func openRemote(t *testing.T, nodes ...*node) *Etcd {
 	return p
 }
 
-func clusterOf(server *Server, open func(t *testing.T) control.FullPlane) cluster {
+func clusterOf(server *Server, open func(t *testing.T) control.Plane) cluster {
 	return cluster{
 		open: open,
 		plant: func(t *testing.T, r control.LeaderRecord) {
 			_, err := server.Client().Put(t.Context(), shardKey(keyLeaders, r.Shard), encodeLeader(r))
 			must(t, err)
 		},
-		lapse: func(t *testing.T, p control.FullPlane) {
+		lapse: func(t *testing.T, p control.Plane) {
 			_, err := server.Client().Revoke(t.Context(), p.(*Etcd).session.current())
 			must(t, err)
 		},
@@ -179,7 +179,7 @@ func store(uuid string, boots uint64) control.Store {
 	}
 }
 
-func openRegistered(t *testing.T, c cluster, uuid string) control.FullPlane {
+func openRegistered(t *testing.T, c cluster, uuid string) control.Plane {
 	t.Helper()
 	p := c.open(t)
 	_, err := p.Register(t.Context(), store(uuid, 1))
@@ -335,7 +335,7 @@ func TestRegisterRefusesAnotherClustersDisk(t *testing.T) {
 func TestLeaderEpochsOnlyGrow(t *testing.T) {
 	both(t, func(t *testing.T, c cluster) {
 		a, b := openRegistered(t, c, "a"), openRegistered(t, c, "b")
-		claim := func(p control.FullPlane, epoch uint64) control.LeaderGrant {
+		claim := func(p control.Plane, epoch uint64) control.LeaderGrant {
 			t.Helper()
 			grants, err := p.AcquireLeaders(t.Context(), []control.LeaderClaim{{Shard: 9, Epoch: epoch}})
 			must(t, err)

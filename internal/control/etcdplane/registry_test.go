@@ -11,7 +11,7 @@ import (
 )
 
 // awaiting returns the plane of a cluster whose shard 1 is awaited from n1, and the given number of further shards from n2.
-func awaiting(t *testing.T, p control.FullPlane, further int) control.RegistryPlane {
+func awaiting(t *testing.T, p control.Plane, further int) control.RegistryPlane {
 	t.Helper()
 	must(t, p.Bootstrap(t.Context(), control.Seed{ClusterID: store("a", 1).ClusterID, Shards: 1 + further, Stores: []string{"a"}}))
 	r := control.Registry{Origin: "plan", History: 7, Holders: []control.Holder{{Node: "n1", Shards: []uint32{1}}, {Node: "n2"}}}

@@ -48,8 +48,7 @@ type RemoteConfig struct {
 // concurrent use.
 type Remote struct {
 	client *clientv3.Client
-	// cfg is a pointer so that Remote stays comparable, as it was released.
-	cfg *RemoteConfig
+	cfg    RemoteConfig
 }
 
 // OpenRemote creates a Remote, which connects on first use.
@@ -83,7 +82,7 @@ func OpenRemote(cfg RemoteConfig) (*Remote, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open remote etcd: %w", err)
 	}
-	return &Remote{client: client, cfg: &cfg}, nil
+	return &Remote{client: client, cfg: cfg}, nil
 }
 
 // Members reads the membership, which requires a majority, and directs later requests to the current voters. It marks

@@ -12,7 +12,7 @@ import (
 var splitOfTwo = shard.Split{Parent: 2, Heir: 5, Other: 6, Pivot: 1536, Version: 2}
 
 // enterPhase stores splitOfTwo in a phase, and returns the resulting map.
-func enterPhase(t *testing.T, p control.FullPlane, phase backend.SplitPhase) *control.Map {
+func enterPhase(t *testing.T, p control.Plane, phase backend.SplitPhase) *control.Map {
 	t.Helper()
 	splits := p
 	before, _, err := splits.GetSplit(t.Context())

@@ -29,16 +29,9 @@ const (
 	resignTimeout = time.Second
 )
 
-// ControllerPlane is what a Controller needs of the control plane.
-type ControllerPlane interface {
-	control.Plane
-	control.RecordPlane
-	control.RegionsWatcher
-}
-
 // ControllerConfig holds the settings for NewController. The fields before PackLeaders are required.
 type ControllerConfig struct {
-	Plane ControllerPlane
+	Plane control.Plane
 	// Members returns the current client for etcd's membership.
 	Members func() control.Membership
 	// Transfer starts a leadership transfer, or has the shard's leader start it, and returns once it has started. It

@@ -19,7 +19,7 @@ func Connect(name string, own, other []byte, connect func(*tls.Config) error) er
 		return err
 	}
 	connectAfter := func(last peer.Failover) error {
-		credentials, err := peer.NewCredentialsAfter(ownSecret, name, last, func(peer.Failover, bool) {})
+		credentials, err := peer.NewCredentials(ownSecret, name, last, func(peer.Failover, bool) {})
 		if err == nil {
 			credentials, err = credentials.Accepting(otherSecret)
 		}

@@ -107,7 +107,7 @@ func (r *Reader) Resolve(ctx context.Context, checkpoints []string) (cursors []C
 
 // IsForeign reports whether this node knows that c is from another cluster or history.
 func (r *Reader) IsForeign(ctx context.Context, c Cursor) bool {
-	logs := logsOf(shard.MapOf(r.shards))
+	logs := logsOf(r.shards.Current())
 	if !r.owns(c, logs) {
 		return true
 	}

@@ -45,15 +45,6 @@ func hasLevel(ctx context.Context, s shard.Source, level uint32, reads []bool) (
 	})
 }
 
-// HasKeyLimits reports whether a queue limits each fairness key per shard. Every shard has a copy of the settings, so it makes one stale read.
-func HasKeyLimits(ctx context.Context, s shard.Source, queue string) (bool, error) {
-	return shard.WithMap(s, func(m *shard.Map) (bool, error) {
-		return shard.Read(ctx, s, m.Shards()[0], true, func(r fsm.Reader) (bool, error) {
-			return LimitsKeysPerShard(fsm.ReadQueue(r, queue)), nil
-		})
-	})
-}
-
 // LimitsKeysPerShard reports whether a queue has limits per fairness key that get looser with every shard. q may be nil.
 func LimitsKeysPerShard(q *storagev1.QueueSettings) bool {
 	limits := q.GetLimits()

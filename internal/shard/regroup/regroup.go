@@ -48,7 +48,7 @@ type Sender func(context.Context, []shard.Command) []shard.Outcome
 
 // Regrouper follows splits on behalf of one node's requests.
 type Regrouper struct {
-	shards shard.Mapper
+	shards shard.Sharding
 	clock  Clock
 	recent atomic.Pointer[recentSplits]
 }
@@ -60,7 +60,7 @@ type recentSplits struct {
 }
 
 // New returns a Regrouper for a node whose map is shards.
-func New(shards shard.Mapper, clock Clock) *Regrouper {
+func New(shards shard.Sharding, clock Clock) *Regrouper {
 	r, version := &Regrouper{shards: shards, clock: clock}, shards.Current().Version()
 	r.recent.Store(&recentSplits{after: version, upTo: version})
 	return r

@@ -7,7 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/split"
-	"github.com/carillon-scheduler/carillon/node"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -18,7 +18,7 @@ var missedSplit = shard.Split{Parent: 1, Heir: 5, Other: 6, Pivot: 1024, Version
 
 // behindASplit returns a directory whose map has missedSplit, and whose replica of the parent has the given meta row.
 func behindASplit(t *testing.T, parent *storagev1.Meta, change func(store.Engine)) string {
-	return lastOfThree(t, func(_ node.Ident, _ control.Plane, engine store.Engine) {
+	return lastOfThree(t, func(_ datadir.Ident, _ control.Plane, engine store.Engine) {
 		m, err := hosted.LoadMap(engine)
 		ok(t, err)
 		m, err = m.Apply(missedSplit)

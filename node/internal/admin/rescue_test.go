@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/base/nodeerr"
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
+	"github.com/carillon-scheduler/carillon/node/internal/datadir"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/store"
@@ -35,10 +37,10 @@ func ok(t *testing.T, err error) {
 
 // lastOfThree is the data directory of n3, which has two shards with the stores of n1 and n2, as a start that was never done.
 // change is called with the control plane and the rows.
-func lastOfThree(t *testing.T, change func(ident node.Ident, plane control.Plane, engine store.Engine)) (path string) {
+func lastOfThree(t *testing.T, change func(ident datadir.Ident, plane control.Plane, engine store.Engine)) (path string) {
 	t.Helper()
 	path = t.TempDir()
-	d, err := node.OpenDataDir(path, "n3")
+	d, err := datadir.Open(path, "n3")
 	ok(t, err)
 	ident, quiet := d.Ident(), slog.New(slog.DiscardHandler)
 	server, err := etcdplane.StartServer(t.Context(), etcdplane.ServerConfig{
@@ -105,8 +107,8 @@ func TestARescueIsFinishedFromWhereItWasInterrupted(t *testing.T) {
 			}
 			ok(t, r.Close())
 			if interrupted != nil {
-				_, err := node.OpenDataDir(path, "n1")
-				if !errors.Is(err, node.ErrRescueBegun) || !strings.Contains(err.Error(), "carillon cluster rescue --data "+path) {
+				_, err := datadir.Open(path, "n1")
+				if !errors.Is(err, datadir.ErrRescueBegun) || !strings.Contains(err.Error(), "carillon cluster rescue --data "+path) {
 					t.Fatalf("opening the directory: %v, want an error that says how to finish the rescue", err)
 				}
 			}
@@ -125,7 +127,7 @@ func TestARescueIsFinishedFromWhereItWasInterrupted(t *testing.T) {
 func wantRescued(t *testing.T, path string) {
 	t.Helper()
 	r := openRescue(t, path)
-	if err := r.Run(t.Context(), false); !errors.Is(err, node.ErrNoRescue) || !strings.Contains(r.Found.Refused, "cluster of its own") {
+	if err := r.Run(t.Context(), false); !errors.Is(err, nodeerr.ErrNoRescue) || !strings.Contains(r.Found.Refused, "cluster of its own") {
 		t.Errorf("%v: %+v", err, r.Found)
 	}
 	for i, state := range r.Replicas() {
@@ -183,12 +185,12 @@ func createReplicas(t *testing.T, engine store.Engine, m *control.Map, uuid stri
 
 // What cannot be rescued is refused for a reason, and nothing is changed.
 func TestWhatIsNotRescued(t *testing.T) {
-	for says, change := range map[string]func(node.Ident, control.Plane, store.Engine){
-		"it has no usable replica of shards 2": func(_ node.Ident, _ control.Plane, engine store.Engine) { loseShard(t, engine) },
-		"its store was declared gone": func(ident node.Ident, plane control.Plane, _ store.Engine) {
+	for says, change := range map[string]func(datadir.Ident, control.Plane, store.Engine){
+		"it has no usable replica of shards 2": func(_ datadir.Ident, _ control.Plane, engine store.Engine) { loseShard(t, engine) },
+		"its store was declared gone": func(ident datadir.Ident, plane control.Plane, _ store.Engine) {
 			ok(t, plane.SetStoreState(t.Context(), nil, ident.StoreUUID, control.StoreGone))
 		},
-		"clock is behind the fencing numbers": func(_ node.Ident, _ control.Plane, engine store.Engine) {
+		"clock is behind the fencing numbers": func(_ datadir.Ident, _ control.Plane, engine store.Engine) {
 			row, err := (&storagev1.Meta{Level: 1, Fencing: uint64(time.Now().Add(time.Hour).UnixMicro())}).MarshalVT()
 			ok(t, err)
 			b := engine.NewBatch()
@@ -196,7 +198,7 @@ func TestWhatIsNotRescued(t *testing.T) {
 			_, err = engine.Commit(b, false)
 			ok(t, err)
 		},
-		"it has no shards": func(_ node.Ident, _ control.Plane, engine store.Engine) {
+		"it has no shards": func(_ datadir.Ident, _ control.Plane, engine store.Engine) {
 			b := engine.NewBatch()
 			b.Delete(store.AppendKey(nil, 0, []byte{'M'})) // the slot map
 			_, err := engine.Commit(b, false)
@@ -225,7 +227,7 @@ func loseShard(t *testing.T, engine store.Engine) {
 
 // A shard of which nothing is left begins anew if that is accepted, above the numbers that any shard has given.
 func TestALostShardIsRecreatedEmpty(t *testing.T) {
-	path := lastOfThree(t, func(_ node.Ident, _ control.Plane, engine store.Engine) {
+	path := lastOfThree(t, func(_ datadir.Ident, _ control.Plane, engine store.Engine) {
 		loseShard(t, engine)
 		row, err := (&storagev1.Meta{Level: 1, Fencing: 70, Incarnation: 80}).MarshalVT()
 		ok(t, err)
@@ -255,7 +257,7 @@ func wantRefused(t *testing.T, path, says string) {
 	before, err := os.ReadFile(filepath.Join(path, "ident"))
 	ok(t, err)
 	r := openRescue(t, path)
-	if err := r.Run(t.Context(), false); !errors.Is(err, node.ErrNoRescue) || !strings.Contains(err.Error(), says) {
+	if err := r.Run(t.Context(), false); !errors.Is(err, nodeerr.ErrNoRescue) || !strings.Contains(err.Error(), says) {
 		t.Errorf("error is %v, must say %q", err, says)
 	}
 	if r.Dir().RescueBegun() {
@@ -277,10 +279,10 @@ func TestWhereNothingIsRescued(t *testing.T) {
 	if files, err := os.ReadDir(path); err != nil || len(files) > 0 {
 		t.Errorf("it has left %v, %v", files, err)
 	}
-	d, err := node.OpenDataDir(path, "n1")
+	d, err := datadir.Open(path, "n1")
 	ok(t, err)
 	t.Cleanup(func() { ok(t, d.Close()) })
-	if _, err := node.OpenRescue(t.Context(), path, slog.New(slog.DiscardHandler)); !errors.Is(err, node.ErrDataDirInUse) {
+	if _, err := admin.OpenRescue(t.Context(), path, "", slog.New(slog.DiscardHandler), nil); !errors.Is(err, nodeerr.ErrDataDirInUse) {
 		t.Errorf("a directory in use: %v", err)
 	}
 }

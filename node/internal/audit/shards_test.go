@@ -14,6 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -89,6 +90,8 @@ func (c *cluster) raise(level uint32, ids ...uint32) {
 func (c *cluster) setDown(down bool, ids ...uint32) {
 	c.change(func(s *testShard) { s.down = down }, ids...)
 }
+
+func (c *cluster) Current() *shard.Map { return shard.EvenMap(1, c.Shards()...) }
 
 func (c *cluster) Shards() []uint32 { return []uint32{1, 2, 3, 4} }
 

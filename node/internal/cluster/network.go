@@ -143,7 +143,7 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 
 // makeCredentials makes this start's certificate.
 func (nw *Network) makeCredentials() (err error) {
-	nw.creds, err = peer.NewCredentialsAfter(nw.cfg.Secrets[0], nw.cfg.Store, nw.cfg.Failover, nw.cfg.OnMismatch)
+	nw.creds, err = peer.NewCredentials(nw.cfg.Secrets[0], nw.cfg.Store, nw.cfg.Failover, nw.cfg.OnMismatch)
 	if err == nil && len(nw.cfg.Secrets) > 1 {
 		nw.creds, err = nw.creds.Accepting(nw.cfg.Secrets[1])
 	}

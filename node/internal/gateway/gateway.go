@@ -42,7 +42,7 @@ type Config struct {
 }
 
 // Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
-// queue interest, hints and cancellations that keep polls responsive across nodes. It implements shard.Mapper, shard.Proposer,
+// queue interest, hints and cancellations that keep polls responsive across nodes. It implements shard.Sharding, shard.Proposer,
 // shard.Viewer and backend.Poller, and is safe for concurrent use.
 type Gateway struct {
 	Config
@@ -71,7 +71,7 @@ func New(cfg Config) *Gateway {
 		IsStandby: cfg.Peers.IsStandby, WrapClient: cfg.Peers.Calls.Client,
 	})
 	gw.Poller = route.NewPoller(gw.Router, route.PollerConfig{
-		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.HomeOthers, Map: func() shard.Sharding { return local.Map.Current() },
+		Leaders: cfg.Leaders.Stores, Stores: cfg.Peers.HomeOthers, Map: local.Map,
 		Interested: func() { cfg.Gossip.Changed(cluster.KindInterest) },
 	})
 	cfg.Gossip.Publish(cluster.Topic{

@@ -39,7 +39,7 @@ type Settings struct {
 	// KeyLimits follows the control plane while Run is running.
 	KeyLimits KeyLimits
 
-	plane    control.FullPlane
+	plane    control.Plane
 	shards   *shard.LiveMap
 	doAll    func(ctx context.Context, cmds []shard.Command) []shard.Outcome
 	view     shardViewer
@@ -57,7 +57,7 @@ type Settings struct {
 }
 
 // NewSettings returns the settings of the cluster whose control plane is plane.
-func NewSettings(plane control.FullPlane, local *hosted.Shards, proposer shard.Proposer, failures *Failures, logger *slog.Logger) *Settings {
+func NewSettings(plane control.Plane, local *hosted.Shards, proposer shard.Proposer, failures *Failures, logger *slog.Logger) *Settings {
 	return &Settings{
 		plane: plane, shards: local.Map, doAll: proposer.DoAll, view: local.Snapshot, now: local.Clock.Now, logger: logger,
 		wake: loop.NewSignal(), led: map[uint32]bool{}, behind: map[uint32]bool{}, failures: failures,

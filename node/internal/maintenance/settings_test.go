@@ -79,7 +79,7 @@ func TestOnlyTheLeaderCopiesSettingsToAShard(t *testing.T) {
 
 // brokenWatch is a control plane whose watch of the settings ends with err.
 type brokenWatch struct {
-	control.FullPlane
+	control.Plane
 	err error
 }
 

@@ -95,7 +95,7 @@ type Member struct {
 	etcd   atomic.Pointer[etcdplane.Server]
 	remote atomic.Pointer[etcdplane.Remote]
 	// etcdPlane is plane, unless the node is in memory.
-	plane      control.FullPlane
+	plane      control.Plane
 	etcdPlane  *etcdplane.Etcd
 	nodeID     atomic.Uint64
 	registered atomic.Bool
@@ -109,7 +109,7 @@ func NewMember(guard *DiskGuard, deps Deps) *Member {
 }
 
 // OpenPlane returns the client of the control plane that OpenControl has found.
-func (m *Member) OpenPlane() (_ control.FullPlane, err error) {
+func (m *Member) OpenPlane() (_ control.Plane, err error) {
 	if m.cfg.InMemory {
 		m.plane = control.NewMemory().Plane()
 		return m.plane, nil

@@ -64,7 +64,7 @@ func (m *Member) maintainMember(ctx context.Context, etcd *etcdplane.Server) err
 			return nil
 		}
 	}
-	if err := etcd.AwaitVoteIf(ctx, m.isHome, m.isNextVoter); err != nil && ctx.Err() == nil {
+	if err := etcd.AwaitVote(ctx, m.isHome, m.isNextVoter); err != nil && ctx.Err() == nil {
 		return err
 	}
 	return nil

@@ -197,8 +197,6 @@ func (c *Collector) collectDispatcher(out chan<- prometheus.Metric) {
 	gauge(out, "carillon_polls_waiting", "Claims waiting for work.", float64(s.PollsWaiting))
 	counter(out, "carillon_timer_rows_read_total", "Timer rows read into the wheel.", float64(s.TimerRowsRead))
 	counter(out, "carillon_dispatched_total", "Leases granted to polls.", float64(s.LeasesGranted))
-	counter(out, "carillon_dispatch_deferrals_total", "Always 0. Use carillon_behind_jobs instead.", 0)
-	counter(out, "carillon_dispatch_bypassed_total", "Always 0, because no lease bypasses fair queueing.", 0)
 	counter(out, "carillon_dispatch_congested_total",
 		"Times that a saturated node postponed storing a shard's due jobs as ready executions. Their order is not affected.", float64(s.Congested))
 	behind := c.Status.Due.Behind()

@@ -66,7 +66,7 @@ func TestExpanderWatch(t *testing.T) {
 
 // faultyPlane is a control plane with configurable alarms and a configurable error from Map.
 type faultyPlane struct {
-	control.FullPlane
+	control.Plane
 	alarms []string
 	mapErr error
 }
@@ -79,7 +79,7 @@ func (p *faultyPlane) Map(ctx context.Context) (*control.Map, error) {
 	if p.mapErr != nil {
 		return nil, p.mapErr
 	}
-	return p.FullPlane.Map(ctx)
+	return p.Plane.Map(ctx)
 }
 
 // newControlMonitor returns a monitor whose node and control plane have the same map of two shards.
@@ -96,7 +96,7 @@ func newControlMonitor(t *testing.T) (*Monitor, *faultyPlane) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plane := &faultyPlane{FullPlane: memory}
+	plane := &faultyPlane{Plane: memory}
 	return &Monitor{
 		Plane: plane, Local: &hosted.Shards{Map: shard.NewLiveMap(slots)},
 		Alarms: alarm.NewBoard(slog.New(slog.DiscardHandler), func() int64 { return 1 }),

@@ -116,7 +116,8 @@ func presenting(cert tls.Certificate) *tls.Config {
 }
 
 func nodeCredentials() (*peer.Credentials, *tls.Config) {
-	node := must(peer.NewCredentials(must(peer.ParseSecret([]byte("the cluster's secret"))), "store"))
+	secret := must(peer.ParseSecret([]byte("the cluster's secret")))
+	node := must(peer.NewCredentials(secret, "store", peer.Failover{}, func(peer.Failover, bool) {}))
 	return node, node.HTTPClient().Transport.(*http.Transport).TLSClientConfig
 }
 

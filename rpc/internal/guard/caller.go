@@ -58,7 +58,7 @@ func CallerOf(ctx context.Context) *Caller {
 	if c, ok := ctx.Value(callerKey{}).(*Caller); ok {
 		return c
 	}
-	g := New(Unguarded{}, Unguarded{}, Unguarded{}, nil, slog.Default())
+	g := New(Unguarded{}, Unguarded{}, Unguarded{}, State{}, slog.Default())
 	return &Caller{call: call.From(ctx), guard: g, Mode: access.Off, Effective: Unrestricted}
 }
 

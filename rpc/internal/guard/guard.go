@@ -15,9 +15,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
@@ -35,20 +35,20 @@ type Guard struct {
 	authenticator access.Authenticator
 	limiter       access.Limiter
 	audit         access.AuditLog
-	state         State
+	state         *State
 	log           *slog.Logger
 	Pools         *capacity.Pools
 }
 
 // State is what the guard reads to find the queue or tenant of something that a request names only by id.
-type State interface {
+type State struct {
 	shard.Source
-	PauseRule(ctx context.Context, id string) (*storagev1.PauseRule, error)
+	backend.PauseStore
 }
 
 // New returns a guard. Each of the first three arguments may be Unguarded.
 func New(authenticator access.Authenticator, limiter access.Limiter, audit access.AuditLog, state State, log *slog.Logger) *Guard {
-	return &Guard{authenticator: authenticator, limiter: limiter, audit: audit, state: state, log: log, Pools: capacity.NewPools()}
+	return &Guard{authenticator: authenticator, limiter: limiter, audit: audit, state: &state, log: log, Pools: capacity.NewPools()}
 }
 
 // Authenticate identifies the caller. It runs before the request's body is read, so that a caller without credentials cannot

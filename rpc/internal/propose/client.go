@@ -29,9 +29,6 @@ type Client struct {
 	shard.Proposer
 }
 
-// Current implements shard.Mapper.
-func (s Client) Current() *shard.Map { return shard.MapOf(s.Sharding) }
-
 // ShardOfExecution returns the shard that holds an execution.
 func (s Client) ShardOfExecution(id fsm.Identity) uint32 { return s.ShardOf(id.Tenant, id.JobID) }
 

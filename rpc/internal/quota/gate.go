@@ -16,7 +16,7 @@ import (
 )
 
 // Backend is what a Gate guards.
-type Backend interface {
+type Backend struct {
 	shard.Source
 	shard.Proposer
 	backend.Admitter
@@ -33,7 +33,7 @@ type Gate struct {
 
 // NewGate returns a gate in front of b. storageFull is rpc.Options.StorageFull.
 func NewGate(b Backend, storageFull func(shard uint32, tenant string) string) *Gate {
-	return &Gate{Admitter: b, next: b, storageFull: storageFull}
+	return &Gate{Admitter: b.Admitter, next: b, storageFull: storageFull}
 }
 
 // TakeQuota implements backend.Admitter, and allows the call to create work.

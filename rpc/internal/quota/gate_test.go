@@ -33,7 +33,7 @@ func declaring(t *testing.T, quota v1.CallFacts_Quota) context.Context {
 
 func TestACallCannotSendACommandThatItHasNotDeclared(t *testing.T) {
 	b := &accepting{}
-	g := NewGate(b, func(uint32, string) string { return "" })
+	g := NewGate(Backend{Proposer: b, Admitter: b}, func(uint32, string) string { return "" })
 	trigger := &storagev1.Command{TriggerJob: &storagev1.TriggerJob{}}
 	for _, c := range []struct {
 		quota v1.CallFacts_Quota
@@ -62,7 +62,7 @@ func TestACallCannotSendACommandThatItHasNotDeclared(t *testing.T) {
 
 func TestAFullStorageRefusesAnUndelete(t *testing.T) {
 	b := &accepting{}
-	g := NewGate(b, func(_ uint32, tenant string) string { return tenant + " is full" })
+	g := NewGate(Backend{Proposer: b, Admitter: b}, func(_ uint32, tenant string) string { return tenant + " is full" })
 	cmd := &storagev1.Command{UndeleteJobs: &storagev1.UndeleteJobs{Items: []*storagev1.SavedJob{{Tenant: "acme"}}}}
 	result, err := g.Do(declaring(t, v1.CallFacts_QUOTA_STORED_DATA), 1, cmd)
 	if err != nil || result.Refusal == nil || result.Refusal.Message != "acme is full" || b.commands != 0 {

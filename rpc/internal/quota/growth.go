@@ -59,7 +59,7 @@ func (g *Gate) refuseIf(ctx context.Context, shardID uint32, job fsm.JobRef, gro
 	if full == "" {
 		return "", nil
 	}
-	isGrowing, err := query.OfJob(ctx, g.next, job, false, func(r fsm.Reader) (bool, error) { return grows(r), nil })
+	isGrowing, err := query.OfJob(ctx, g.next.Source, job, false, func(r fsm.Reader) (bool, error) { return grows(r), nil })
 	if !isGrowing {
 		return "", err
 	}
@@ -131,13 +131,13 @@ func (g *Gate) taskRefusal(ctx context.Context, task *storagev1.StartTask) (full
 	if len(task.Order.GetPayload()) == 0 {
 		return "", nil
 	}
-	return shard.WithMap(g.next, func(m *shard.Map) (string, error) {
+	return shard.WithMap(g.next.Source, func(m *shard.Map) (string, error) {
 		for _, id := range m.Shards() {
 			full := g.storageFull(id, task.Filter.GetTenant())
 			if full == "" {
 				continue
 			}
-			hasStarted, err := shard.Read(ctx, g.next, id, false, func(r fsm.Reader) (bool, error) {
+			hasStarted, err := shard.Read(ctx, g.next.Source, id, false, func(r fsm.Reader) (bool, error) {
 				return fsm.ReadTask(r, task.Id) != nil, nil
 			})
 			if err != nil || !hasStarted {

@@ -3,7 +3,6 @@ package transport
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -64,19 +63,6 @@ func Unary[Req, Res any, ReqMsg message[Req], ResMsg message[Res]](handle func(c
 		}, opts...)
 	}
 	return m
-}
-
-// OnlyIf returns methods. Unless they are available, they fail with failed_precondition and the given reason.
-func OnlyIf(available bool, reason string, methods ...*Method) []*Method {
-	if available {
-		return methods
-	}
-	for _, m := range methods {
-		m.call = func(context.Context, proto.Message) (proto.Message, error) {
-			return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New(reason))
-		}
-	}
-	return methods
 }
 
 // mount applies to m the facts that its call declares in the proto files, and serves it over every protocol.

@@ -25,11 +25,8 @@ type Service struct {
 	Verifier backend.Verifier
 	Clock    backend.Timekeeper
 	Shards   shard.Sharding
-	// LastSplit and LastAutoSplit must not block, because the status is needed most when the control plane is down.
-	LastSplit     func() backend.Split
-	LastAutoSplit func() *backend.AutoSplit
-	// Regions is nil if the server was built without regions.
-	Regions backend.RegionReporter
+	Splits   backend.Splitter
+	Regions  backend.RegionReporter
 }
 
 func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequest) (*carillonv1.GetClusterResponse, error) {
@@ -97,12 +94,10 @@ func (s *Service) GetCluster(ctx context.Context, req *carillonv1.GetClusterRequ
 		res.Shards = append(res.Shards, shard)
 	}
 	slices.SortFunc(res.Shards, func(a, b *carillonv1.Shard) int { return cmp.Compare(a.Id, b.Id) })
-	addShardMap(res, shard.MapOf(s.Shards))
-	if s.Regions != nil {
-		addRegions(res, s.Regions.Regions())
-	}
-	res.AutoSplit = convert.AutoSplit(s.LastAutoSplit())
-	if split := s.LastSplit(); split.Phase.Running() {
+	addShardMap(res, s.Shards.Current())
+	addRegions(res, s.Regions.Regions())
+	res.AutoSplit = convert.AutoSplit(s.Splits.LastAutoSplit())
+	if split := s.Splits.Last(); split.Phase.Running() {
 		res.Split = convert.Split(split)
 	}
 	if a := status.Archive; a != nil {

@@ -5,8 +5,6 @@ import (
 	"context"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -30,12 +28,4 @@ func (s *Service) warnIfKeyLimitInexact(ctx context.Context, c *storagev1.Create
 		call.WarnOfState(ctx, "untagged_job", "queue %q limits each fairness key, but the limit applies per shard and this job's id has no "+
 			"{tag} for its fairness key, so the key can exceed the limit; %s", queue, remedy)
 	}
-}
-
-// ReadKeyLimits is the default of Options.HasKeyLimits. Every shard has a copy of the settings, and a failed read only omits a warning.
-func ReadKeyLimits(shards shard.Source, queue string) (limited bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), warningReadTimeout)
-	defer cancel()
-	limited, err := query.HasKeyLimits(ctx, shards, queue)
-	return limited && err == nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
@@ -22,8 +23,6 @@ func (c pendingShard) Tenant(context.Context, string) (*storagev1.TenantSettings
 	return c.settings, nil
 }
 func (pendingShard) NowMS() int64                                     { return 1 }
-func (pendingShard) Shards() []uint32                                 { return []uint32{1} }
-func (pendingShard) ShardOf(string, string) uint32                    { return 1 }
 func (pendingShard) Get([]byte) ([]byte, bool)                        { return nil, false }
 func (pendingShard) Scan(_, _ []byte, _ func(key, value []byte) bool) {}
 
@@ -38,7 +37,7 @@ func TestJobsWaitUntilTheirShardHasTheTenantsLatestSettings(t *testing.T) {
 	}
 	for _, settings := range []*storagev1.TenantSettings{{Version: 2, Deleting: true}, {Version: 2, Paused: true}} {
 		c := pendingShard{settings: settings}
-		s := &Service{Shards: propose.Client{Sharding: c, Viewer: c}, Tenants: c, Clock: c}
+		s := &Service{Shards: propose.Client{Sharding: shard.EvenMap(1, 1), Viewer: c}, Tenants: c, Clock: c}
 		res, err := s.UndeleteJobs(t.Context(), &carillonv1.UndeleteJobsRequest{Tenant: "acme", Jobs: [][]byte{job}})
 		if err != nil {
 			t.Fatal(err)

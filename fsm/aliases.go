@@ -66,27 +66,12 @@ const (
 	Sealed             = result.Sealed
 )
 
-// A level is a version of Apply's behaviour. MaxLevel is the highest that this binary supports, and the others
-// are the first with a feature. Package [bound] lists what each level adds.
+// A level is a version of Apply's behaviour. A leader serves at BaseLevel or higher, and MaxLevel is the highest that this binary supports.
+// Only this package knows the levels below BaseLevel. Package [bound] lists what each level adds.
 const (
-	JobFeaturesLevel    = bound.JobFeaturesLevel
-	MaxLevel            = bound.MaxLevel
-	SafeDefaultsLevel   = bound.SafeDefaultsLevel
-	AuditLevel          = bound.AuditLevel
-	ShortRetentionLevel = bound.ShortRetentionLevel
-	// ExactKeyLimitsLevel is the level from which a queue can keep each fairness key in one shard.
-	ExactKeyLimitsLevel = bound.ExactKeyLimitsLevel
-	SplitLevel          = bound.SplitLevel
-	KeyOptionsLevel     = bound.KeyOptionsLevel
-	StrictElapsedLevel  = bound.StrictElapsedLevel
-	CreateBeforeLevel   = bound.CreateBeforeLevel
-	QueueRetryLevel     = bound.QueueRetryLevel
-	FireAheadLevel      = bound.FireAheadLevel
-	BypassLevel         = bound.BypassLevel
-	ZeroDelayLevel      = bound.ZeroDelayLevel
-	AttemptLogLevel     = bound.AttemptLogLevel
-	TimerPickLevel      = bound.TimerPickLevel
-	WorkflowLevel       = bound.WorkflowLevel
+	BaseLevel         = bound.BaseLevel
+	MaxLevel          = bound.MaxLevel
+	SafeDefaultsLevel = bound.SafeDefaultsLevel
 )
 
 // Limits and durations that hold on every shard. Each is explained beside its value.

@@ -443,7 +443,7 @@ func TestCheckEndsAtACorruptRow(t *testing.T) {
 // one fails. Every entry of a script is checked.
 func TestCheckBearsADeadLetterThatCameAfterItsPayloadWent(t *testing.T) {
 	const leases = bound.InlineResume + 1
-	sc := newScriptAt(t, JobFeaturesLevel)
+	sc := newScriptAt(t, bound.JobFeaturesLevel)
 	var out strings.Builder
 	do := func(format string, args ...any) { sc.line(&out, fmt.Sprintf(format, args...)) }
 	do("create id=d at=100d attempts=1 big-payload=2000")

@@ -3,6 +3,7 @@ package fsm
 import (
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -43,7 +44,7 @@ func TestDeferredJobsAreNotMissed(t *testing.T) {
 		"after an outage": {MissedAfterMS + 1, 1, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newAuditShard(t, FireAheadLevel)
+			s := newAuditShard(t, bound.FireAheadLevel)
 			s.schedule("earlier", &storagev1.Schedule{AtMs: s.nowMS - MissedAfterMS - 1})
 			s.schedule("once", &storagev1.Schedule{DelayMs: 1000})
 			s.schedule("minutely", &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: 60_000, AnchorMs: s.nowMS + 2000}})
@@ -57,7 +58,7 @@ func TestDeferredJobsAreNotMissed(t *testing.T) {
 }
 
 func TestAJobThatIsScheduledInThePastIsMissedDuringADeferral(t *testing.T) {
-	s := newAuditShard(t, FireAheadLevel)
+	s := newAuditShard(t, bound.FireAheadLevel)
 	update := func(id, field string, c *storagev1.UpdateJob) {
 		c.Tenant, c.JobId, c.Fields = "t", id, []string{field}
 		if r := s.do(&storagev1.Command{UpdateJob: c}); r.Refusal != nil {
@@ -82,7 +83,7 @@ func TestAJobThatIsScheduledInThePastIsMissedDuringADeferral(t *testing.T) {
 }
 
 func TestLevel2IgnoresADeferral(t *testing.T) {
-	s := newAuditShard(t, FireAheadLevel-1)
+	s := newAuditShard(t, bound.FireAheadLevel-1)
 	s.schedule("due", &storagev1.Schedule{AtMs: s.nowMS})
 	if s.deferFor(0); s.m.Meta().Ready != 1 || s.m.Meta().Deferral != nil {
 		t.Error(s.m.Meta())
@@ -90,7 +91,7 @@ func TestLevel2IgnoresADeferral(t *testing.T) {
 }
 
 func TestTheCatchUpWindowDoesNotMoveDuringADeferral(t *testing.T) {
-	s := newAuditShard(t, FireAheadLevel)
+	s := newAuditShard(t, bound.FireAheadLevel)
 	for id, schedule := range map[string]*storagev1.Schedule{
 		"once": {DelayMs: 1000}, "hourly": {Every: &storagev1.Every{IntervalMs: 3_600_000, AnchorMs: s.nowMS + 1000}},
 	} {

@@ -297,7 +297,7 @@ func TestTheNextOccurrenceCancelsASuspendedExecutionEvenIfItWasTriggered(t *test
 // A replica with an older binary does not see the new commands and fields, and must arrive at the same rows.
 func TestDurableStepsHaveNoEffectBelowTheirLevel(t *testing.T) {
 	hashAfter := func(isSeen bool) string {
-		r := durableShard{orderingShard{restoredShard{newRecorder(1, JournalLevel-1), t}}}
+		r := durableShard{orderingShard{restoredShard{newRecorder(1, bound.JournalLevel-1), t}}}
 		r.createJob("order", &storagev1.Schedule{}, nil)
 		e := r.leaseOnly()
 		write, signal, snooze := &storagev1.Command{}, &storagev1.Command{}, awaitReport(e, false)

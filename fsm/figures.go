@@ -9,8 +9,8 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// FiguresLevel is the level from which events describe the attempts that end, and a shard stores figures per task.
-const FiguresLevel = bound.FiguresLevel
+// RecordsFigures reports whether a shard stores figures per task. A stale read of data from before version 0.5.0 may find that it does not.
+func RecordsFigures(meta *storagev1.Meta) bool { return meta.Level >= bound.FiguresLevel }
 
 // TaskNameOf returns the task that e belongs to. The name may share memory with e, whose JobId must be set.
 func TaskNameOf(e *storagev1.Execution) taskname.Task { return rows.TaskNameOf(e) }

@@ -36,7 +36,7 @@ func (m *modelTest) putFigures() {
 }
 
 func TestMalformedFiguresAreRefused(t *testing.T) {
-	s := newAuditShard(t, FiguresLevel)
+	s := newAuditShard(t, bound.FiguresLevel)
 	s.do(createMany(0, 1, s.nowMS))
 	for name, damage := range map[string]func(*storagev1.PutFigures){
 		"another kind of row": func(c *storagev1.PutFigures) { c.Rows[0].Key = JobKey("tenant", "job") },
@@ -58,7 +58,7 @@ func TestMalformedFiguresAreRefused(t *testing.T) {
 }
 
 func TestAReleasedLevelHasNoFigures(t *testing.T) {
-	s := newAuditShard(t, FiguresLevel-1)
+	s := newAuditShard(t, bound.FiguresLevel-1)
 	s.do(createMany(0, 1, s.nowMS))
 	s.do(completeAll(s.do(demandFor(1)).Leases, storagev1.Outcome_OUTCOME_SUCCEEDED))
 	ScanEndedAttempts(s.rows, 0, 100, func(int64, int) bool { return true }, func(ev *storagev1.Event) { t.Errorf("found %v", ev) })

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -20,7 +21,7 @@ func timerKeys(r Reader, keep func(keys.Timer) bool) (found [][]byte) {
 }
 
 func TestAnAdvanceFiresTheDueTimersThatItNames(t *testing.T) {
-	for level, wantReady := range map[uint32]uint64{FireAheadLevel - 1: 3, FireAheadLevel: 1} {
+	for level, wantReady := range map[uint32]uint64{bound.FireAheadLevel - 1: 3, bound.FireAheadLevel: 1} {
 		s := newAuditShard(t, level)
 		for _, id := range []string{"a", "b", "c"} {
 			s.do(createWithID(id))
@@ -40,7 +41,7 @@ func TestAnAdvanceFiresTheDueTimersThatItNames(t *testing.T) {
 }
 
 func TestAnAdvanceFiresNoMoreNamedTimersThanItsLimit(t *testing.T) {
-	s := newAuditShard(t, FireAheadLevel)
+	s := newAuditShard(t, bound.FireAheadLevel)
 	s.do(createWithID("a"))
 	s.do(createWithID("b"))
 	s.nowMS += 1000
@@ -51,7 +52,7 @@ func TestAnAdvanceFiresNoMoreNamedTimersThanItsLimit(t *testing.T) {
 }
 
 func TestAnAdvanceDoesNotLeaseTheJobsOfBackloggedFlows(t *testing.T) {
-	for level, want := range map[uint32]string{BypassLevel - 1: "abcde", BypassLevel: "bd"} {
+	for level, want := range map[uint32]string{bound.BypassLevel - 1: "abcde", bound.BypassLevel: "bd"} {
 		s := newAuditShard(t, level)
 		for i, flow := range []TimerFlow{
 			{Tenant: "t", FairnessKey: "k"}, {Tenant: "t", FairnessKey: "k2"}, {Tenant: "t", Priority: 9}, {Tenant: "u"}, {Tenant: "u", Priority: 9},

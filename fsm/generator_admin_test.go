@@ -28,7 +28,7 @@ func (r *recorder) permits() *storagev1.Command {
 		}}}}
 	}
 	ask := &storagev1.AskItem{Of: n.of, Name: n.name, Era: limits.Era, Shards: []uint32{1, 2, 3}}
-	if r.m.Meta().Level >= SplitLevel && r.n%4 == 0 {
+	if r.m.Meta().Level >= bound.SplitLevel && r.n%4 == 0 {
 		ask.Shards, ask.MapVersion = []uint32{1, 2, 4, 5}, 2 // shard 3 has been split
 	}
 	for _, shard := range ask.Shards[r.rng.IntN(3):] {

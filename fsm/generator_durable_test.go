@@ -110,7 +110,7 @@ func (r *recorder) continueHandler(e *storagev1.Execution, journal []*storagev1.
 			LostChildren: []uint32{pick(r, journal...).Position},
 		})
 	}
-	if ReadMeta(r.s).Level >= StepOutcomeLevel && r.oneIn(3) {
+	if ReadMeta(r.s).Level >= bound.StepOutcomeLevel && r.oneIn(3) {
 		return r.stepOutcome(e)
 	}
 	writes := []*storagev1.JournalWrite{

@@ -17,11 +17,11 @@ func (r *recorder) advance() *storagev1.Command {
 	if r.rng.IntN(2) == 0 {
 		adv.Demand = []*storagev1.Demand{{ClaimId: fmt.Sprint("c", r.n), Worker: "w1", Queues: []string{"q0", "q1"}, Max: 5}}
 	}
-	if r.m.Meta().Level >= FireAheadLevel && r.oneIn(4) {
+	if r.m.Meta().Level >= bound.FireAheadLevel && r.oneIn(4) {
 		adv.Timers = timerKeys(r.s, func(keys.Timer) bool { return r.oneIn(2) })
 		adv.Defers = adv.Limit%2 == 0
 	}
-	if r.m.Meta().Level >= BypassLevel && adv.Limit%4 == 1 {
+	if r.m.Meta().Level >= bound.BypassLevel && adv.Limit%4 == 1 {
 		adv.Backlogged = [][]byte{ReadyQueuePrefix("q1")}
 	}
 	return &storagev1.Command{Advance: adv}
@@ -30,7 +30,7 @@ func (r *recorder) advance() *storagev1.Command {
 func (r *recorder) claim() *storagev1.Command {
 	c := &storagev1.Claim{ClaimId: fmt.Sprint("c", r.n), Worker: "w2", LeaseMs: 10_000}
 	ScanReady(r.s, nil, nil, func(ref ReadyRef) bool { c.Picks = append(c.Picks, ref.Key); return len(c.Picks) < 6 })
-	if r.m.Meta().Level >= TimerPickLevel && r.n%2 == 0 {
+	if r.m.Meta().Level >= bound.TimerPickLevel && r.n%2 == 0 {
 		c.Queues = []string{"q0", "q1"}
 		timers := timerKeys(r.s, func(t keys.Timer) bool {
 			return t.Kind == TimerOneShot || t.Kind == TimerRecurring || t.Kind == TimerRetry

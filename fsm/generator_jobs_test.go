@@ -26,7 +26,7 @@ func (r *recorder) keyedCreate() *storagev1.Command {
 		keyed.UniqueKey, keyed.JobId = key, "{u"+key+"}"+c.Template.Queue+"-"
 	} else {
 		keyed.DebounceKey, keyed.JobId = key, "{d"+key+"}"+c.Template.Queue+"-"
-		if r.m.Meta().Level >= KeyOptionsLevel {
+		if r.m.Meta().Level >= bound.KeyOptionsLevel {
 			keyed.SupersedeRetries, keyed.DebounceMaxWaitMs = r.n%2 == 0, int64(r.n%3)*10_000
 		}
 	}
@@ -44,8 +44,8 @@ func (r *recorder) create() *storagev1.CreateJob {
 			Retry:           &storagev1.RetryPolicy{MaxAttempts: uint32(r.rng.IntN(4)), MaxLost: uint32(r.rng.IntN(3)), FirstDelayMs: 2000, FactorThousandths: 1500, JitterThousandths: 300},
 		},
 	}
-	c.Template.AtMostOnce = r.hasJournals && r.m.Meta().Level >= AtMostOnceLevel && c.Template.Priority == 4
-	if r.hasJournals && r.m.Meta().Level >= CleanupTimeoutLevel {
+	c.Template.AtMostOnce = r.hasJournals && r.m.Meta().Level >= bound.AtMostOnceLevel && c.Template.Priority == 4
+	if r.hasJournals && r.m.Meta().Level >= bound.CleanupTimeoutLevel {
 		c.Template.CleanupTimeoutMs = pick[int64](r, 0, 30_000, bound.HourMS)
 	}
 	switch r.rng.IntN(5) {

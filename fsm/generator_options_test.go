@@ -42,7 +42,7 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 	switch {
 	case cmd.CreateJobs != nil:
 		cmd.CreateJobs.Items[0].KeyHash = version
-		if c := cmd.CreateJobs.Items[0]; r.m.Meta().Level >= ExactKeyLimitsLevel && version != 0 && !IsKeyed(c) {
+		if c := cmd.CreateJobs.Items[0]; r.m.Meta().Level >= bound.ExactKeyLimitsLevel && version != 0 && !IsKeyed(c) {
 			c.AutoTag, c.TagGeneration = true, 2*(version-1)
 		}
 	case cmd.PutJob != nil:
@@ -72,7 +72,7 @@ func (r *recorder) addOptions(cmd *storagev1.Command) {
 		q := cmd.PutQueue
 		q.RetentionMs, q.Draining, q.Deleted = 2*bound.HourMS, r.oneIn(6), r.oneIn(10)
 		q.Limits = &storagev1.Limits{Era: q.Version, Concurrency: r.rng.Uint32N(6), Rate: r.rate(), KeyConcurrency: r.rng.Uint32N(3), KeyRate: r.rate()}
-		if r.m.Meta().Level >= ExactKeyLimitsLevel {
+		if r.m.Meta().Level >= bound.ExactKeyLimitsLevel {
 			q.ExactKeyLimits, q.ExactKeyChanges = q.Version%2 == 1, q.Version
 		}
 	case cmd.PutTenant != nil:
@@ -109,7 +109,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 			continue
 		}
 		r.addTimeLimits(c.Template)
-		if cmd.CreateJobs != nil && r.m.Meta().Level >= CreateBeforeLevel {
+		if cmd.CreateJobs != nil && r.m.Meta().Level >= bound.CreateBeforeLevel {
 			c.CreateBeforeMs = r.now + int64(r.n%8)*1000
 		}
 		c.StrictOverlap = series.Recurs(c.Schedule) && r.oneIn(2)
@@ -125,7 +125,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 		r.addTimeLimits(cmd.UpdateJob.Template)
 	case cmd.PutQueue != nil:
 		cmd.PutQueue.AttemptTimeoutMs = r.rng.Int64N(2) * 8000
-		if r.m.Meta().Level >= QueueRetryLevel && r.n%2 == 0 {
+		if r.m.Meta().Level >= bound.QueueRetryLevel && r.n%2 == 0 {
 			cmd.PutQueue.Retry = &storagev1.RetryPolicy{MaxAttempts: 2, FirstDelayMs: 500, FactorThousandths: 1000, MaxDelayMs: 5000, MaxElapsedMs: bound.MinuteMS}
 		}
 	case cmd.StartTask != nil:
@@ -135,7 +135,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 			c.Reason = pick(r, "", "bad release")
 		} else if dead, _ := ListDead(r.s, ExecutionFilter{Tenant: c.Filter.Tenant}, nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
 			c.Filter.DeadGroup = DeadGroupID(DeadReason(dead[0]), ErrorPattern(dead[0].Error))
-			if r.m.Meta().Level >= OrderedRequeueLevel {
+			if r.m.Meta().Level >= bound.OrderedRequeueLevel {
 				c.Filter.SequenceKey = dead[0].Template.GetSequence().GetKey()
 			}
 		}
@@ -146,8 +146,8 @@ func (r *recorder) addTimeLimits(t *storagev1.Template) {
 	t.AttemptTimeoutMs = pick[int64](r, 0, 5000, 15_000, 40_000)
 	if t.Retry != nil {
 		t.Retry.MaxElapsedMs = pick[int64](r, 0, 20_000, 2*bound.MinuteMS)
-		t.Retry.StrictMaxElapsed = r.m.Meta().Level >= StrictElapsedLevel && r.n%2 == 0
-		if r.m.Meta().Level >= QueueRetryLevel && r.n%3 == 0 {
+		t.Retry.StrictMaxElapsed = r.m.Meta().Level >= bound.StrictElapsedLevel && r.n%2 == 0
+		if r.m.Meta().Level >= bound.QueueRetryLevel && r.n%3 == 0 {
 			t.Retry.MaxAttempts, t.Retry.Pinned = 5, uint32(r.n%2)
 		}
 	}

@@ -100,18 +100,18 @@ var commandDraws = []struct {
 	{4, 1, (*recorder).housekeep},
 	{3, 1, (*recorder).permits},
 	{3, 1, (*recorder).maintenance},
-	{8, JobFeaturesLevel, (*recorder).keyedCreate},
-	{3, JobFeaturesLevel, (*recorder).retryNow},
-	{1, JobFeaturesLevel, (*recorder).filterTask},
-	{1, SelectionLevel, (*recorder).retryTask},
-	{5, JobFeaturesLevel, (*recorder).updateFeatures},
-	{1, AuditLevel, (*recorder).audit},
-	{2, SplitLevel, (*recorder).split},
-	{5, WorkflowLevel, (*recorder).createInSequence},
-	{16, WorkflowLevel, (*recorder).workOnDependents},
-	{5, WorkflowLevel, (*recorder).operateOnDependent},
+	{8, bound.JobFeaturesLevel, (*recorder).keyedCreate},
+	{3, bound.JobFeaturesLevel, (*recorder).retryNow},
+	{1, bound.JobFeaturesLevel, (*recorder).filterTask},
+	{1, bound.SelectionLevel, (*recorder).retryTask},
+	{5, bound.JobFeaturesLevel, (*recorder).updateFeatures},
+	{1, bound.AuditLevel, (*recorder).audit},
+	{2, bound.SplitLevel, (*recorder).split},
+	{5, bound.WorkflowLevel, (*recorder).createInSequence},
+	{16, bound.WorkflowLevel, (*recorder).workOnDependents},
+	{5, bound.WorkflowLevel, (*recorder).operateOnDependent},
 	{1, bound.ForgetSettingsLevel, func(r *recorder) *storagev1.Command { return forgetAll(r.s) }},
-	{2, FiguresLevel, func(r *recorder) *storagev1.Command { return nextFigures(r.s, pick(r, "", "a")) }},
+	{2, bound.FiguresLevel, func(r *recorder) *storagev1.Command { return nextFigures(r.s, pick(r, "", "a")) }},
 }
 
 // command draws a command that a node could propose at the shard's level.
@@ -134,13 +134,13 @@ func (r *recorder) command() *storagev1.Command {
 	if r.oneIn(4) {
 		r.addOptions(cmd)
 	}
-	if r.m.Meta().Level >= JobFeaturesLevel {
+	if r.m.Meta().Level >= bound.JobFeaturesLevel {
 		r.addJobFeatures(cmd)
 	}
 	if r.hasWorkflows() {
 		r.addWorkflows(cmd)
 	}
-	if r.m.Meta().Level >= SelectionLevel {
+	if r.m.Meta().Level >= bound.SelectionLevel {
 		r.addSelections(cmd)
 	}
 	if r.m.Meta().Level >= SafeDefaultsLevel && !r.oneIn(4) {

@@ -13,7 +13,7 @@ import (
 // stepResults are what steps return: lists of items, numbers of items, and results that are neither.
 var stepResults = []string{`[1,"two",{"n":[3]}]`, ` [ [], null ] `, `[]`, `2`, `5`, `3`, `0`, `100001`, `{"n":1}`, `[1,`, "\xff", ``}
 
-func (r *recorder) hasWorkflows() bool { return r.m.Meta().Level >= WorkflowLevel }
+func (r *recorder) hasWorkflows() bool { return r.m.Meta().Level >= bound.WorkflowLevel }
 
 // sequenceJob draws the id of a job that may be in a sequence.
 func (r *recorder) sequenceJob() string {
@@ -65,7 +65,7 @@ func (r *recorder) addParents(s, first, second *storagev1.Step) {
 
 // addCleanup gives some workflows a time limit, and makes their unconditional steps cleanup steps.
 func (r *recorder) addCleanup(t *storagev1.Template) {
-	if r.m.Meta().Level < CleanupLevel || r.n%2 == 0 {
+	if r.m.Meta().Level < bound.CleanupLevel || r.n%2 == 0 {
 		return
 	}
 	t.RunTimeoutMs = int64(r.n%3) * bound.MinuteMS
@@ -97,7 +97,7 @@ func (r *recorder) addWorkflows(cmd *storagev1.Command) {
 
 // addRedefinition makes some requeues adopt their jobs' definitions or repeat a step, and directs some updates to dead letters.
 func (r *recorder) addRedefinition(cmd *storagev1.Command) {
-	if r.m.Meta().Level < RedefineLevel {
+	if r.m.Meta().Level < bound.RedefineLevel {
 		return
 	}
 	if c := cmd.RequeueDead; c != nil && c.Order == nil && r.oneIn(2) {
@@ -170,7 +170,7 @@ func (r *recorder) operateOnDependent() *storagev1.Command {
 		return &storagev1.Command{RequeueDead: &storagev1.RequeueDead{ExecutionIds: []string{id}}}
 	default:
 		_, hint, _ := Find(r.s, id)
-		skips := choice == 2 && r.m.Meta().Level >= CleanupLevel
+		skips := choice == 2 && r.m.Meta().Level >= bound.CleanupLevel
 		return &storagev1.Command{CancelExecution: &storagev1.CancelExecution{ExecutionId: id, Hint: hint, SkipCleanup: skips}}
 	}
 }

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
@@ -43,12 +42,6 @@ func BackoffMS(e *storagev1.Execution) int64 { return spec.BackoffMS(e) }
 // RetryOf returns the retry policy that applies to e. For an execution that is not running or
 // finished, call [ReadNextRetry] first.
 func RetryOf(e *storagev1.Execution) *storagev1.RetryPolicy { return spec.RetryOf(e) }
-
-// AtMostOnceLevel is the level from which a job or a step can be declared to start at most once.
-const AtMostOnceLevel = bound.AtMostOnceLevel
-
-// UsesAtMostOnce reports whether t, which may be nil, or one of its steps must start at most once.
-func UsesAtMostOnce(t *storagev1.Template) bool { return spec.UsesAtMostOnce(t) }
 
 // IsLastChance reports whether a leased execution would become a dead letter if its lease expired.
 func IsLastChance(e *storagev1.Execution) bool { return spec.IsLastChance(e) }

@@ -13,10 +13,6 @@ import (
 )
 
 const (
-	// JournalLevel is the level from which an execution can have a journal of durable steps, signals and children.
-	JournalLevel = bound.JournalLevel
-	// StepOutcomeLevel is the level from which a journal records the failures of functions, and finishes several entries in order.
-	StepOutcomeLevel = bound.StepOutcomeLevel
 	// MaxJournalNameBytes limits the name of a journal entry.
 	MaxJournalNameBytes = bound.MaxJournalNameBytes
 	// MaxWaitSources limits the signals and children of one wait.

@@ -258,7 +258,7 @@ func TestLogsSurviveARestoreAndCountAsStoredBytes(t *testing.T) {
 func TestLinesAreIgnoredBelowTheirLevel(t *testing.T) {
 	var hashes []string
 	for _, lines := range [][]*storagev1.LogLine{nil, logLines(1, 2, 10)} {
-		r := restoredShard{newRecorder(1, AttemptLogLevel-1), t}
+		r := restoredShard{newRecorder(1, bound.AttemptLogLevel-1), t}
 		r.createJob("a", &storagev1.Schedule{DelayMs: 1}, nil)
 		e := r.fireAfter(1, 1)[0]
 		r.beatWithLogs(e, lines)

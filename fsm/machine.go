@@ -119,9 +119,9 @@ func (m *Machine) run(c *storagev1.Command, index uint64, isAlone bool) Result {
 		return result.EachItem(c.Completions.Items, m.attempts.Complete)
 	case c.Heartbeats != nil:
 		return result.EachItem(c.Heartbeats.Items, m.attempts.Heartbeat)
-	case c.JournalWrites != nil && m.tx.Meta.Level >= JournalLevel:
+	case c.JournalWrites != nil && m.tx.Meta.Level >= bound.JournalLevel:
 		return result.EachItem(c.JournalWrites.Items, m.recorder.Record)
-	case c.Signal != nil && m.tx.Meta.Level >= JournalLevel:
+	case c.Signal != nil && m.tx.Meta.Level >= bound.JournalLevel:
 		return m.signals.Send(c.Signal, c.Actor)
 	case c.UpdateJob != nil:
 		return m.updater.Update(c.UpdateJob)
@@ -238,7 +238,7 @@ func (m *Machine) raiseLevel(c *storagev1.RaiseLevel) Result {
 	if c.Level > MaxLevel {
 		panic(UnsupportedLevel{Shard: m.tx.Shard, Level: c.Level})
 	}
-	if !m.tx.HasJobFeatures() && c.Level >= JobFeaturesLevel && m.tx.Meta.DeadTotal > m.tx.Meta.Dead {
+	if !m.tx.HasJobFeatures() && c.Level >= bound.JobFeaturesLevel && m.tx.Meta.DeadTotal > m.tx.Meta.Dead {
 		m.tx.Meta.PurgedToMs = m.tx.Meta.ClockMs // level 1 does not record purges in jobs
 	}
 	if c.Level > m.tx.Meta.Level {

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -119,7 +120,7 @@ func (m *modelTest) exactKeys() {
 	m.putQueue(&storagev1.QueueSettings{ExactKeyLimits: true, ExactKeyChanges: changes})
 	j := m.drawJob(fmt.Sprint("e", changes), true)
 	c := j.definition()
-	if c.Template.FairnessKey, c.AutoTag = "f", m.oneIn(2); m.level >= ExactKeyLimitsLevel {
+	if c.Template.FairnessKey, c.AutoTag = "f", m.oneIn(2); m.level >= bound.ExactKeyLimitsLevel {
 		if c.AutoTag {
 			c.TagGeneration = m.expect(Aborted, createCommand(c)).Items[0].Refusal.Version
 			expectEqual(m, "tag generation", c.TagGeneration, 2*changes*uint64(1+len(j.steps))+1)

@@ -181,7 +181,7 @@ func (m *modelTest) drawWrite(j *modelJournal) *storagev1.JournalWrite {
 	if m.hasChildren {
 		writes = append(writes, durableChild("a"), durableChild("b"))
 	}
-	if m.level >= StepOutcomeLevel {
+	if m.level >= bound.StepOutcomeLevel {
 		writes = append(writes, m.drawCall(j))
 	}
 	return choose(m, writes...)

@@ -44,13 +44,13 @@ func (s modelSettings) usesAtMostOnce() bool {
 
 func (m *modelTest) drawSettings() modelSettings {
 	s := modelSettings{payload: fmt.Sprint(m.next()), maxAttempts: choose[uint32](m, 1, 2, 3, 4), maxLost: choose[uint32](m, 0, 1, 2, 3)}
-	if m.level >= JobFeaturesLevel {
+	if m.level >= bound.JobFeaturesLevel {
 		s.timeout, s.maxElapsed = choose[int64](m, 0, 0, 10_000, 30_000, 45_000), choose[int64](m, 0, 0, 15_000, 60_000)
 	}
 	if m.oneIn(3) {
-		s.maxAttempts, s.followsQueue = 5, m.level < QueueRetryLevel || !m.oneIn(3)
+		s.maxAttempts, s.followsQueue = 5, m.level < bound.QueueRetryLevel || !m.oneIn(3)
 	}
-	s.atMostOnce = m.level >= AtMostOnceLevel && m.oneIn(8)
+	s.atMostOnce = m.level >= bound.AtMostOnceLevel && m.oneIn(8)
 	if m.hasChildren {
 		s.cleanupTimeout = choose[int64](m, 0, 20_000, 300_000)
 	}
@@ -183,7 +183,7 @@ func (m *modelTest) createJob(j *modelJob) {
 	if j.cron {
 		m.expand(j)
 	}
-	if inc, keptUntil := j.inc, m.now+bound.RecordKeptMS; m.level >= CreateBeforeLevel {
+	if inc, keptUntil := j.inc, m.now+bound.RecordKeptMS; m.level >= bound.CreateBeforeLevel {
 		m.repeats = append(m.repeats, func() {
 			if m.now < keptUntil {
 				expectEqual(m, "repeated incarnation", m.must(cmd).Items[0].Incarnation, inc)
@@ -195,7 +195,7 @@ func (m *modelTest) createJob(j *modelJob) {
 // missesDeadline may give a new create a deadline. If that has passed, it applies the create, which must be refused.
 func (m *modelTest) missesDeadline(c *storagev1.CreateJob) bool {
 	c.CreateBeforeMs = choose(m, 0, 0, 0, 0, 0, m.now+1, m.now+1, m.now)
-	if c.CreateBeforeMs != m.now || m.level < CreateBeforeLevel {
+	if c.CreateBeforeMs != m.now || m.level < bound.CreateBeforeLevel {
 		return false
 	}
 	expectEqual(m, "refused field", m.expect(FailedPrecondition, createCommand(c)).Items[0].Refusal.Field, "create_before")
@@ -285,7 +285,7 @@ func (m *modelTest) redefine(j *modelJob) {
 		dead.isUpdated = true
 	} else if j.oneShot && !j.waiting {
 		e := m.execution(j.ownExecution())
-		if m.level < JobFeaturesLevel || !e.isUnstarted() {
+		if m.level < bound.JobFeaturesLevel || !e.isUnstarted() {
 			m.expect(FailedPrecondition, cmd)
 			return
 		}

@@ -14,7 +14,7 @@ func (m *modelTest) nextLines(l *modelLease) []*storagev1.LogLine {
 		return nil
 	}
 	lines := logLines(max(l.lines, 1), l.lines+1, 10)
-	if m.level >= AttemptLogLevel {
+	if m.level >= bound.AttemptLogLevel {
 		l.lines++
 	}
 	return lines

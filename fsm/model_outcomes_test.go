@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -152,7 +153,7 @@ func (m *modelTest) race(e *modelExecution) {
 
 func (m *modelTest) noteRivals(j *modelJournal, pending []*modelEntry) {
 	j.rivals, j.racing = nil, nil
-	if m.level < StepOutcomeLevel || !slices.ContainsFunc(pending, func(x *modelEntry) bool { return x.child != nil }) {
+	if m.level < bound.StepOutcomeLevel || !slices.ContainsFunc(pending, func(x *modelEntry) bool { return x.child != nil }) {
 		return
 	}
 	for _, x := range pending {

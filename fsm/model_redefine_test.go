@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // updatableDeadLetter returns the execution of a one-shot job, if that is a dead letter and the level lets the job change.
 func (m *modelTest) updatableDeadLetter(j *modelJob) *modelExecution {
-	if e := m.execution(j.ownExecution()); j.oneShot && m.level >= RedefineLevel && e != nil && e.state == "dead" {
+	if e := m.execution(j.ownExecution()); j.oneShot && m.level >= bound.RedefineLevel && e != nil && e.state == "dead" {
 		return e
 	}
 	return nil

@@ -65,11 +65,11 @@ func (m *modelTest) advance() {
 	if hadChildren {
 		wanted = 0 // parents are resumed and orphans cancelled only after the leases have been granted
 	}
-	if m.level >= TimerPickLevel && m.oneIn(2) {
+	if m.level >= bound.TimerPickLevel && m.oneIn(2) {
 		granted, fired = m.claimTimers(wanted, fired)
 	}
 	var ahead [][]byte
-	if m.level >= FireAheadLevel && m.intN(3) == 0 {
+	if m.level >= bound.FireAheadLevel && m.intN(3) == 0 {
 		ahead = timerKeys(m.s, func(t keys.Timer) bool { return t.Kind != TimerOneShot })
 	}
 	for more := true; more; ahead = nil {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -45,7 +46,7 @@ func (m *modelTest) filterTask() {
 		return !strings.HasPrefix(j.id, filter.IdPrefix) || filter.Queue == "other" || label != "" && j.label != label
 	})
 	kind, dryRun, want := choose(m, cancelKind, cancelKind, deleteKind), m.oneIn(3), len(jobs)
-	if kind == cancelKind && m.level >= SelectionLevel && m.oneIn(2) { // the same filter in its other form
+	if kind == cancelKind && m.level >= bound.SelectionLevel && m.oneIn(2) { // the same filter in its other form
 		filter.Selection = &storagev1.Selection{Tenant: "t", IdPrefix: filter.IdPrefix, Queue: filter.Queue, Labels: filter.Labels}
 	}
 	task := m.startTask(kind, filter, dryRun)
@@ -113,7 +114,7 @@ func (m *modelTest) deadLetterTask() {
 	slices.SortStableFunc(dead, func(a, b *modelExecution) int {
 		return cmp.Or(cmp.Compare(a.id.JobID, b.id.JobID), cmp.Compare(a.id.Kind, b.id.Kind))
 	})
-	if kind == "requeue" && m.level >= OrderedRequeueLevel {
+	if kind == "requeue" && m.level >= bound.OrderedRequeueLevel {
 		m.orderRequeue(dead, reason)
 		defer clear(m.requeueing)
 	}

@@ -125,21 +125,21 @@ func (m *modelTest) step(*rapid.T) {
 	if m.level < MaxLevel {
 		add(3, m.raiseLevel)
 	}
-	if m.level >= JobFeaturesLevel {
+	if m.level >= bound.JobFeaturesLevel {
 		add(8, m.createKeyed)
 		add(2, m.onExecution(m.retryNow, "retrying"), m.filterTask, m.putAudit, m.repair)
 		add(1, m.onExecution(m.retryNow, storedStates...), m.setQueueTimeout)
 	}
-	if m.level >= SelectionLevel {
+	if m.level >= bound.SelectionLevel {
 		add(2, m.retryTask)
 	}
-	if m.level >= SplitLevel {
+	if m.level >= bound.SplitLevel {
 		add(2, m.split)
 	}
-	if m.level >= QueueRetryLevel {
+	if m.level >= bound.QueueRetryLevel {
 		add(3, m.setQueueRetry)
 	}
-	if m.level >= RedefineLevel {
+	if m.level >= bound.RedefineLevel {
 		add(2, m.onExecution(m.repairDeadLetter, "dead"))
 	}
 	if m.level >= bound.UndeleteLevel {
@@ -148,13 +148,13 @@ func (m *modelTest) step(*rapid.T) {
 	if m.level >= bound.ForgetSettingsLevel {
 		add(1, m.forgetSettings)
 	}
-	if m.level >= FiguresLevel {
+	if m.level >= bound.FiguresLevel {
 		add(2, m.putFigures)
 	}
 	if m.level >= bound.UnstartedLevel {
 		add(2, m.onJob(m.moveAndReturn, "active", "paused"))
 	}
-	if m.level >= JournalLevel {
+	if m.level >= bound.JournalLevel {
 		add(3, m.onExecution(m.runHandler, "ready", "leased"))
 		add(1, m.onExecution(m.signal, storedStates...), m.onExecution(m.signal, "retrying"), m.onJob(m.signalEarly, "active", "paused"),
 			m.onExecution(m.forget, "dead"))

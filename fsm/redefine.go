@@ -1,16 +1,12 @@
 package fsm
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/runs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// RedefineLevel is the level from which a requeue can adopt the job's definition and repeat steps.
-const RedefineLevel = bound.RedefineLevel
 
 // CurrentDefinition returns the template that the dead letter e would adopt from its job, or nil if there is none. outdated lists the
 // settings that e lacks until then.

@@ -119,7 +119,7 @@ func TestACancellationByStateSparesAnExecutionThatIsLeavingIt(t *testing.T) {
 }
 
 func TestErrorSourcesAndRetryTasksNeedTheirLevel(t *testing.T) {
-	for level, want := range map[uint32]string{SelectionLevel - 1: "", SelectionLevel: "ValueError a.py:1"} {
+	for level, want := range map[uint32]string{bound.SelectionLevel - 1: "", bound.SelectionLevel: "ValueError a.py:1"} {
 		b := backlogShard{newScriptAt(t, level)}
 		b.do("create id=a at=1s first=1h max=1h\nadvance now=1s\nclaim")
 		cmd := buildComplete(b.script, parseArgs(t, "complete lease=1 outcome=failed"))
@@ -130,7 +130,7 @@ func TestErrorSourcesAndRetryTasksNeedTheirLevel(t *testing.T) {
 			t.Errorf("level %d stores %q, want %q", level, got, want)
 		}
 		r := b.start(&storagev1.StartTask{Kind: retryKind, Filter: &storagev1.Filter{Selection: &storagev1.Selection{}}})
-		if isAccepted := r.Refusal == nil; isAccepted != (level == SelectionLevel) {
+		if isAccepted := r.Refusal == nil; isAccepted != (level == bound.SelectionLevel) {
 			t.Errorf("a task that retries at level %d: %v", level, r.Refusal)
 		}
 	}

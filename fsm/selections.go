@@ -1,14 +1,10 @@
 package fsm
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// SelectionLevel is the level from which a task can have a Selection.
-const SelectionLevel = bound.SelectionLevel
 
 // Failure says why an execution is a dead letter, or is being retried.
 type Failure = filters.Failure

@@ -71,7 +71,7 @@ func TestATaskRequeuesThousandsOfDeadLettersFromLevel3InOrder(t *testing.T) {
 	r := orderingShard{restoredShard{newRecorder(1, bound.WorkflowLevel), t}}
 	ids := r.createCountdown("s", 2*MaxBatch+1)
 	r.failAll()
-	r.must(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: OrderedRequeueLevel}})
+	r.must(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: bound.OrderedRequeueLevel}})
 	r.startRequeue("all", "")
 	r.finishRequeue("all", MaxBatch, ids...)
 	r.expectNoRowsAfter(0, KindIdempotency, KindSequence)

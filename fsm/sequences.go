@@ -3,16 +3,12 @@ package fsm
 import (
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
-
-// OrderedRequeueLevel is the level from which a task can select dead letters by sequence key, and requeues them in order.
-const OrderedRequeueLevel = bound.OrderedRequeueLevel
 
 // With these, CountByQueue counts blocked executions and stalled sequences. CountedStates does not include them.
 const (

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -63,7 +64,7 @@ func TestMalformedSplitsAreRefused(t *testing.T) {
 			sc.expectCode(InvalidArgument, c)
 		}
 	}
-	newScriptAt(t, SplitLevel-1).expectCode(InvalidArgument, beginSplit(firstSplit()))
+	newScriptAt(t, bound.SplitLevel-1).expectCode(InvalidArgument, beginSplit(firstSplit()))
 	newScript(t).expectCode(OK, beginSplit(splitInto(1, 2, 1)))
 	newScript(t).expectCode(OK, beginSplit(splitInto(1, 2, Slots-1)))
 }

@@ -230,7 +230,7 @@ func TestStepIdsAndNewGaugesAreRefusedBelowTheirLevel(t *testing.T) {
 	const id = "t~j~1~w~1~hash.list.0"
 	s := newMemState()
 	results, _ := Open(1, s).Apply(s, 1, &storagev1.Entry{Term: 1, StampMs: epochMS, Commands: []*storagev1.Command{
-		{LeaderStart: &storagev1.LeaderStart{Term: 1}}, raiseTo(WorkflowLevel - 1),
+		{LeaderStart: &storagev1.LeaderStart{Term: 1}}, raiseTo(bound.WorkflowLevel - 1),
 		{Heartbeats: &storagev1.Heartbeats{Items: []*storagev1.Heartbeat{{ExecutionId: id, Fencing: 1}}}},
 		{PurgeDead: &storagev1.PurgeDead{ExecutionIds: []string{id}, RequestId: "r"}},
 		{Repair: &storagev1.Repair{Recount: &storagev1.Recount{Counters: []*storagev1.CounterCorrection{{Name: "blocked", Counted: 1}}}}},

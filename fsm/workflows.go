@@ -17,12 +17,6 @@ const (
 	MaxParallelism   = bound.MaxParallelism
 )
 
-// CleanupLevel is the level from which a workflow can have a time limit and cleanup steps.
-const CleanupLevel = bound.CleanupLevel
-
-// CleanupTimeoutLevel is the level from which a job can let its handler clean up after a cancellation.
-const CleanupTimeoutLevel = bound.CleanupTimeoutLevel
-
 // The arguments and results of the functions that read workflow runs.
 type (
 	RunView    = query.RunView

@@ -64,7 +64,6 @@ func (n *Node) newAdmin(c *core, r routingParts, m maintenanceParts, shards shar
 func (n *Node) newReadiness(c *core, r routingParts, m maintenanceParts) *observe.Readiness {
 	readiness := &observe.Readiness{
 		Local: n.local, Leaders: r.leaders, Admission: m.admission, Isolated: r.isolation.Active, DiskStalled: r.stalls.PrefersPeers,
-		// Without this wait, the first events of a new cluster would be written at level 1, without their queue and actor.
 		Forming: m.levels.Forming,
 		ReachesLeader: func(shard uint32) bool {
 			return r.leaders.Known(shard) && !r.gateway.Router.Suspects(r.leaders.Of(shard))

@@ -4,9 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/node/internal/admin"
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
@@ -45,16 +43,15 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 
 		CORSOrigins: n.cfg.CORSOrigins, Authenticator: authenticator, Limiter: limiter,
 		Access: identities, // unlike the store alone, it knows the issuers
-		Audit:  n.newAuditLog(c, r, m), AuditReader: audit.Reader{Shards: r.gateway},
+		Audit:  n.newAuditLog(c, r), AuditReader: audit.Reader{Shards: r.gateway},
 
 		Calendar: n.zones.Calendar(), MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay,
 		StorageFull: m.admission.StorageFull, HasKeyLimits: m.settings.KeyLimits.Has, Journals: &r.gateway.Journals,
-		Growth:             &r.waits.Growth,
-		KeepsZeroDelay:     func() bool { return !n.cfg.virtual() && m.levels.Reached(fsm.ZeroDelayLevel) },
-		AcceptsOrderedKeys: func() bool { return m.levels.Reached(jobid.KeyLevel) },
+		Growth:         &r.waits.Growth,
+		KeepsZeroDelay: !n.cfg.virtual(),
 
 		Workers: a.status.Workers, ClusterWorkers: a.status.ClusterWorkers, Throughput: a.status.ClusterThroughput,
-		Consumers: n.newConsumers(c, r), Backups: n.newBackupSource(c, r, m), Repairer: n.newRepairer(c, r, a.verifier), Splitter: a.splits,
+		Consumers: n.newConsumers(c, r), Backups: n.newBackupSource(c, r), Repairer: n.newRepairer(c, r, a.verifier), Splitter: a.splits,
 
 		Regions: a.regions, Failover: n.failover.operator, FailoverEpoch: func() uint64 { return failoverEpoch },
 		RegionOperator: &region.Operator{

@@ -6,9 +6,9 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/audit"
 )
 
-func (n *Node) newAuditLog(c *core, r routingParts, m maintenanceParts) *audit.Log {
+func (n *Node) newAuditLog(c *core, r routingParts) *audit.Log {
 	cfg := audit.Config{
-		Shards: r.gateway, HasLeader: r.leaders.Known, Forming: m.levels.Forming, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
+		Shards: r.gateway, HasLeader: r.leaders.Known, Now: n.local.Clock.Now, Node: n.cfg.Name, Logger: n.logger,
 		Isolated: r.isolation.Active,
 	}
 	if !n.cfg.InMemory {

@@ -6,15 +6,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/internal/export"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	"github.com/carillon-scheduler/carillon/node/internal/recovery"
 )
 
 // newBackupSource lets the API and other nodes export the cluster's data.
-func (n *Node) newBackupSource(c *core, r routingParts, m maintenanceParts) *export.Source {
+func (n *Node) newBackupSource(c *core, r routingParts) *export.Source {
 	source := &export.Source{
 		ClusterID: n.dir.Ident().ClusterID, Version: Version, Snapshots: &export.Snapshots{Local: n.local},
 		Control: &export.Control{Plane: c.plane}, History: &export.History{Records: c.plane, Now: n.local.Clock.Now},
@@ -25,11 +23,6 @@ func (n *Node) newBackupSource(c *core, r routingParts, m maintenanceParts) *exp
 		n.network.Mount(source.Snapshots.Handler())
 	}
 	c.writeOnce("record of encryption", func(ctx context.Context) error {
-		for !m.levels.Reached(recovery.ClusterSettingsLevel) {
-			if err := loop.Sleep(ctx, time.Second); err != nil {
-				return err
-			}
-		}
 		return recovery.NoteEncryption(ctx, c.plane, n.keys.Enabled())
 	})
 	c.addLoop("backup snapshots", source.Snapshots.Run)
@@ -44,14 +37,12 @@ func (n *Node) newBackupSource(c *core, r routingParts, m maintenanceParts) *exp
 const foundingRecordTimeout = 5 * time.Second
 
 // recordNewCluster writes the record of encryption before a founding node's services run. Without it, the first backup or round of
-// archiving would look like that of an earlier release. A new cluster has no upgrade to roll back, so this need not wait for its shards.
+// archiving would look like that of an earlier release.
 func (n *Node) recordNewCluster(ctx context.Context, s *services) {
 	if !s.levels.Forming() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, foundingRecordTimeout)
 	defer cancel()
-	if stores, err := s.plane.Stores(ctx); err == nil && control.CommonLevel(stores) >= recovery.ClusterSettingsLevel {
-		_ = recovery.NoteEncryption(ctx, s.plane, n.keys.Enabled()) // newBackupSource's loop repeats it
-	}
+	_ = recovery.NoteEncryption(ctx, s.plane, n.keys.Enabled()) // newBackupSource's loop repeats it
 }

@@ -9,8 +9,6 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/carillon-scheduler/carillon/fsm"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
@@ -118,22 +116,4 @@ func TestATasksFilterIsValidated(t *testing.T) {
 	if err := remove(&carillonv1.JobFilter{Label: append(labels(limits.MaxLabelFilters-1), longest), IdPrefix: strings.Repeat("x", 128)}); err != nil {
 		t.Errorf("at the limits: %v", err)
 	}
-}
-
-func TestBacklogServiceProposesNothingBeforeItsLevel(t *testing.T) {
-	s := newScene(t, 2)
-	old := s.b.shard(2)
-	old.state = memoryState{}
-	old.machine = fsm.Open(old.id, old.state)
-	s.b.fail = func(_ uint32, cmd *storagev1.Command) error {
-		if cmd != nil {
-			t.Errorf("proposed %v", cmd)
-		}
-		return nil
-	}
-	g := &guardedScene{scene: s, handler: withHandlers(must(assembleOn(s.b, Options{Logger: testLogger(t)})))}
-	const all = `{"filter":{"all":true}}`
-	shows(t, g.as("", "POST /v1/executions/default~a~1~s~1000/retry", `{}`, 412), "RetryExecution needs state machine level 2")
-	shows(t, g.as("", "POST /v1/executions:cancel", all, 412), "CancelExecutions needs state machine level 2")
-	shows(t, g.as("", "POST /v1/jobs:delete", all, 412), "DeleteJobs needs state machine level 2")
 }

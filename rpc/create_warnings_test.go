@@ -84,7 +84,7 @@ func TestAJobWithoutAScheduleIsDueAtOnce(t *testing.T) {
 func TestOnARealClockOnlyAZeroDelayIsDueInItsOwnEntry(t *testing.T) {
 	s := newKeyScene(t, 1)
 	first := s.create(&carillonv1.JobSpec{Id: "rounded"})
-	s.testServer = withHandlers(must(assembleOn(s.b, Options{Logger: testLogger(t), KeepsZeroDelay: func() bool { return true }})))
+	s.testServer = withHandlers(must(assembleOn(s.b, Options{Logger: testLogger(t), KeepsZeroDelay: true})))
 	if again := s.create(&carillonv1.JobSpec{Id: "rounded"}); !proto.Equal(first, again) {
 		t.Errorf("the retry of a create whose delay was rounded up got %v, want %v", again, first)
 	}

@@ -283,16 +283,13 @@ func TestSteadyDebouncingEndsAtTheMaximumWait(t *testing.T) {
 	}
 }
 
-func TestDebounceOptionsNeedAKeyAndTheirLevel(t *testing.T) {
-	s, older := newKeyScene(t, 1), newJobScene(t, fsm.KeyOptionsLevel-1)
+func TestDebounceOptionsNeedAKey(t *testing.T) {
+	s := newKeyScene(t, 1)
 	for field, spec := range map[string]*carillonv1.JobSpec{
 		"job.debounce_max_wait": {DebounceMaxWait: durationpb.New(time.Minute)},
 		"job.supersede_retries": {SupersedeRetries: true},
 	} {
 		s.refusedAt(field, spec)
-		spec.DebounceKey = "k"
-		_, err := older.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: spec})
-		wantCode(t, err, connect.CodeFailedPrecondition)
 	}
 }
 

@@ -122,16 +122,3 @@ func TestAnIdempotencyKeyOfAnExactQueueCannotCreateASecondJob(t *testing.T) {
 		}
 	}
 }
-
-func TestExactKeyLimitsWaitForTheUpgrade(t *testing.T) {
-	s := newScene(t, 1)
-	old := s.b.shard(1)
-	old.state = memoryState{}
-	old.machine = fsm.Open(1, old.state)
-	old.apply(startMS, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
-	old.apply(startMS, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.ExactKeyLimitsLevel - 1}})
-	_, err := s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q", ExactKeyLimits: true}})
-	wantCode(t, err, connect.CodeFailedPrecondition)
-	_, err = s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{Name: "q", Queue: &carillonv1.QueuePatch{ExactKeyLimits: new(true)}})
-	wantCode(t, err, connect.CodeFailedPrecondition)
-}

@@ -10,9 +10,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
@@ -100,17 +98,6 @@ func TestAGroupWithoutALocationSelectsOnlyWhatItCounts(t *testing.T) {
 	s.expectGroups(&v1.ExecutionFilter{}, located)
 }
 
-func TestAGroupCanBePurgedBeforeTheUpgradeIsComplete(t *testing.T) {
-	s := newScene(t, 1)
-	s.b.restartAtLevel1().apply(s.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.SelectionLevel - 1}})
-	s.failIn("mail", "order 1 not found", "KeyError", "mail.py:1", true)
-	g := s.expectGroups(&v1.ExecutionFilter{}, "0/1 [mail]   order * not found")[0]
-	purge := &v1.PurgeDeadLettersRequest{Group: &v1.DeadLetterGroupFilter{Id: g.Id}}
-	if task := must(s.PurgeDeadLetters(t.Context(), purge)).Task; task.DoneCount != 1 {
-		t.Errorf("the purge: %v", task)
-	}
-}
-
 func TestAFailedRunStaysInTheGroupOfItsStep(t *testing.T) {
 	s := newScene(t, 1)
 	s.startFanOut(3)
@@ -159,14 +146,6 @@ func TestATaskWithWhereHasNoOtherSelection(t *testing.T) {
 	} {
 		_, err := s.PurgeDeadLetters(t.Context(), req)
 		wantCode(t, err, connect.CodeInvalidArgument)
-	}
-}
-
-func TestATaskWithWhereWaitsForTheUpgrade(t *testing.T) {
-	g := newGuardedScene(t)
-	g.b.restartAtLevel1().apply(g.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.SelectionLevel - 1}})
-	for _, call := range []string{"executions:cancel", "executions:retry", "dead-letters/requeue", "dead-letters/purge"} {
-		shows(t, g.as("admin", "POST /v1/"+call, `{"where":{"task":"a"}}`, 412), "needs state machine level 5")
 	}
 }
 

@@ -54,7 +54,7 @@ func (s *scene) failForGood(id string) {
 	must(s.finish(s.claimOne(&carillonv1.JobSpec{Id: id}), &carillonv1.Failed{Error: "no", NonRetryable: true}))
 }
 
-// newLevelOneScene returns a scene whose only shard has not been raised to level 2.
+// newLevelOneScene returns a scene whose only shard writes its events as version 0.1.0 did.
 func newLevelOneScene(t *testing.T) *scene {
 	s := newScene(t, 1)
 	sh := &fakeShard{id: 1, state: memoryState{}}
@@ -236,7 +236,7 @@ func TestFailuresSayWhenEventsWereTrimmed(t *testing.T) {
 		if got := knownFrom(oldMS); got <= oldMS || got > s.b.now || knownFrom(0) != got || knownFrom(got) != 0 {
 			t.Errorf("a log trimmed after %d is known from %d", oldMS, got)
 		}
-		if s.b.shard(1).machine.Meta().Level >= fsm.JobFeaturesLevel && knownFrom(oldMS+1) != 0 {
+		if s.b.shard(1).machine.Meta().Level == fsm.MaxLevel && knownFrom(oldMS+1) != 0 {
 			t.Error("the time in which nothing happened is reported as trimmed")
 		}
 	}

@@ -190,7 +190,7 @@ const nightlyInBerlin = `{
 	"retry": {"maxAttempts": 3, "firstDelay": "30s", "maxDelay": "600s"}, "labels": {"a": "1", "app.io/b": "2"}}`
 
 func TestANestedMaskChangesOnlyWhatItNames(t *testing.T) {
-	for _, level := range []uint32{1, fsm.MaxLevel} {
+	for _, level := range []uint32{fsm.BaseLevel, fsm.MaxLevel} {
 		s := newJobScene(t, level)
 		s.add(nightlyInBerlin)
 		want := s.job("j")
@@ -283,14 +283,6 @@ func TestBadMasksAreExplained(t *testing.T) {
 	wantViolation(t, s.tryChange(`{}`, paths...), "update_mask")
 }
 
-func TestUpdatesOfNewFieldsWaitForTheLevel(t *testing.T) {
-	s := newJobScene(t, 1)
-	s.add(nightlyInBerlin)
-	wantCode(t, s.tryChange(`{"attemptTimeout": "5s"}`), connect.CodeFailedPrecondition)
-	wantCode(t, s.tryChange(`{"strictOverlap": true}`), connect.CodeFailedPrecondition)
-	wantCode(t, s.tryChange(`{"retry": {"maxElapsed": "60s"}}`, "retry.max_elapsed"), connect.CodeFailedPrecondition)
-}
-
 // minutely returns a job that fires every minute, with further fields.
 func minutely(fields string) string {
 	return `{"schedule": {"every": {"interval": "60s"}}, "lease": "86400s", ` + fields + `}`
@@ -306,7 +298,7 @@ func TestUnstartedExecutionsFollowACorrectedQueue(t *testing.T) {
 	s.wantLeases(1)
 }
 
-func TestAQueueChangeAtLevel1SaysWhatBlocksTheJob(t *testing.T) {
+func TestAnExecutionThatAnOldReleaseLeftInItsQueueIsSaidToBlockTheJob(t *testing.T) {
 	s := newJobScene(t, 1)
 	s.add(minutely(`"queue": "typo", "overlap": "OVERLAP_SKIP"`))
 	s.minutes(3)

@@ -197,19 +197,6 @@ func TestAJournalWithAFailureWaitsForAWorkerThatUnderstandsIt(t *testing.T) {
 	}
 }
 
-func TestAClusterAtLevel4RefusesFailuresAndIgnoresHints(t *testing.T) {
-	s := newJobScene(t, fsm.JournalLevel)
-	lease := s.claimOne(&carillonv1.JobSpec{})
-	results := s.recordEntries(lease, failure(1, `"policy":{}`), `"name":"a","run":{"policy":{},"runTime":"1s"}`)
-	if e := results[1].Entry; lease.Level != 0 || results[0].Error.GetCode() != "failed_precondition" || e.Policy != nil || e.RunTime != nil {
-		t.Errorf("at level %d, got %v", lease.Level, results)
-	}
-	must(s.finish(lease, &carillonv1.Snoozed{Awaits: []string{"a"}, ReceivedOrder: new(uint32(1))}))
-	if next := s.claimAll()[0]; next.ReceivedOrder != nil || outcomesOf(s.loadEntries(next).Entries) != "a:1" {
-		t.Errorf("the next lease is %v", next)
-	}
-}
-
 func TestAnInterruptionIsRecordedOnceAndItsMistakesAreNamed(t *testing.T) {
 	naming := func(n int) string {
 		return `"interruption":{"names":["` + strings.Join(numberedTexts("%0128d", n), `","`) + `"]}`

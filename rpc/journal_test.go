@@ -267,16 +267,3 @@ func TestSuspendedExecutionsAreCountedAndListedApartFromRetries(t *testing.T) {
 		return errorAlone(s.services.backlog.RetryExecution(ctx, &carillonv1.RetryExecutionRequest{Id: suspended}))
 	}), "execution_suspended")
 }
-
-func TestJournalsNeedTheirLevel(t *testing.T) {
-	s := newJobScene(t, fsm.JournalLevel-1)
-	a, lease := newAPI(t, s.b, Options{}), s.claimOne(&carillonv1.JobSpec{Id: "a"})
-	for _, c := range [][2]string{
-		{"/v1/workers/journal", journalItems(lease, `"name":"x","run":{}`)},
-		{"/v1/jobs/a/signal", `{"name":"x"}`},
-		{"/v1/dead-letters/requeue", `{"filter":{},"forget":["x"]}`},
-		{"/v1/executions/" + lease.ExecutionId + "/complete", `{"leaseToken":"` + lease.LeaseToken + `","snoozed":{"awaits":["x"]}}`},
-	} {
-		a.want(a.do("POST", c[0], c[1]), 412, "needs state machine level 4")
-	}
-}

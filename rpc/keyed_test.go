@@ -341,18 +341,6 @@ func TestKeysAndTagIDAreRefusedWhereTheyCannotWork(t *testing.T) {
 	}
 }
 
-func TestKeysNeedLevel2(t *testing.T) {
-	s := newScene(t, 1)
-	sh := &fakeShard{id: 1, state: memoryState{}}
-	sh.machine, s.b.shards[0] = fsm.Open(1, sh.state), sh
-	sh.apply(s.b.now, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
-	for _, job := range []*carillonv1.JobSpec{{UniqueKey: "k"}, {DebounceKey: "k"}} {
-		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: job})
-		wantCode(t, err, connect.CodeFailedPrecondition)
-	}
-	s.create(&carillonv1.JobSpec{FairnessKey: "f", TagId: true})
-}
-
 func TestTagIDPutsAFairnessKeysJobsInOneShard(t *testing.T) {
 	s := newKeyScene(t, 8)
 	for _, id := range []string{"step-1", "{c1}step-1"} {

@@ -102,17 +102,15 @@ func TestOversizedLogsAreCutToTheirLimits(t *testing.T) {
 
 func TestLinesThatCannotBeStoredAreDroppedWithAWarning(t *testing.T) {
 	for _, c := range []struct {
-		level         uint32
 		full          string
 		lines         []*carillonv1.LogLine
 		outcome, says string
 	}{
-		{fsm.MaxLevel, "", numberedLines(0), "misnumbered", "at least 1"},
-		{fsm.MaxLevel, "", numberedLines(2, 2), "misnumbered", "increase"},
-		{fsm.MaxLevel, "the disk is full", numberedLines(1), "storage_full", "the disk is full"},
-		{fsm.AttemptLogLevel - 1, "", numberedLines(1), "below_level", "needs state machine level 3"},
+		{"", numberedLines(0), "misnumbered", "at least 1"},
+		{"", numberedLines(2, 2), "misnumbered", "increase"},
+		{"the disk is full", numberedLines(1), "storage_full", "the disk is full"},
 	} {
-		s, counted := newJobScene(t, c.level), ""
+		s, counted := newJobScene(t, fsm.MaxLevel), ""
 		s.services.workers.Logs.StorageFull = func(uint32, string) string { return c.full }
 		s.services.workers.Logs.Count = func(outcome string, _ int) { counted = outcome }
 		lease := s.claimOne(&carillonv1.JobSpec{})

@@ -70,11 +70,9 @@ type Options struct {
 	MaxPayloadBytes int
 	// MaxFiresPerDay limits how often a recurring job may fire on its busiest day. 0 means no limit.
 	MaxFiresPerDay int
-	// KeepsZeroDelay reports whether a new job without a delay is due at the timestamp of its log entry, so that the same entry can
-	// lease it. That needs a real clock and fsm.ZeroDelayLevel. By default, the job is due a millisecond later.
-	KeepsZeroDelay func() bool
-	// AcceptsOrderedKeys reports whether clients may be told that every node knows ordered idempotency keys. The default returns false.
-	AcceptsOrderedKeys func() bool
+	// KeepsZeroDelay is whether a new job without a delay is due at the timestamp of its log entry, so that the same entry can
+	// lease it. That needs a real clock. By default, the job is due a millisecond later.
+	KeepsZeroDelay bool
 	// Calendar evaluates cron schedules.
 	Calendar *schedule.Calendar
 	// Workers records the workers that call this node.
@@ -89,7 +87,7 @@ type Options struct {
 	Throughput func(context.Context, *throughput.Query) []throughput.Report
 	// Stopping is closed when the node begins to shut down, which ends the calls that wait for a result. It may be nil.
 	Stopping <-chan struct{}
-	// Forming reports whether the shards of a new cluster are still being raised to their first level. It may be nil.
+	// Forming reports whether the shards of a new cluster are still being raised to the newest level. It may be nil.
 	Forming func() bool
 	// AwaitedNodes returns a sentence that names the nodes whose restored shards the cluster still lacks, or "". It may be nil.
 	AwaitedNodes func(context.Context) string
@@ -143,12 +141,6 @@ func (opts Options) withDefaults() (Options, error) {
 	opts.Audit = cmp.Or[access.AuditLog](opts.Audit, guard.Unguarded{})
 	if opts.Ready == nil {
 		opts.Ready = func() error { return nil }
-	}
-	if opts.KeepsZeroDelay == nil {
-		opts.KeepsZeroDelay = func() bool { return false }
-	}
-	if opts.AcceptsOrderedKeys == nil {
-		opts.AcceptsOrderedKeys = func() bool { return false }
 	}
 	if opts.AwaitedNodes == nil {
 		opts.AwaitedNodes = func(context.Context) string { return "" }

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -44,21 +43,6 @@ func TestAQueueStoresItsAttemptTimeout(t *testing.T) {
 			t.Errorf("%v became %v", timeout, q.AttemptTimeout)
 		}
 	}
-}
-
-func TestAQueueAttemptTimeoutWaitsForTheUpgrade(t *testing.T) {
-	s := newScene(t, 1)
-	old := s.b.shard(1)
-	old.state = memoryState{}
-	old.machine = fsm.Open(1, old.state)
-	old.apply(startMS, &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1, Store: "store"}})
-	_, err := s.createQueueWithTimeout("q", time.Minute)
-	wantCode(t, err, connect.CodeFailedPrecondition)
-	must(s.CreateQueue(t.Context(), &carillonv1.CreateQueueRequest{Queue: &carillonv1.Queue{Name: "q"}}))
-	_, err = s.UpdateQueue(t.Context(), &carillonv1.UpdateQueueRequest{
-		Name: "q", Queue: &carillonv1.QueuePatch{AttemptTimeout: durationpb.New(time.Minute)},
-	})
-	wantCode(t, err, connect.CodeFailedPrecondition)
 }
 
 func TestALeaseCarriesTheTimeLeftInItsAttempt(t *testing.T) {

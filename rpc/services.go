@@ -68,10 +68,10 @@ func newServices(opts Options) *services {
 	claims, eventLog, log := &roster.ClaimsWaiting{}, eventlog.NewReader(source, opts.ClusterID), opts.Logger
 	eventLog.Follow(opts.Growth)
 	consumers := events.TokenGrantStore{ConsumerStore: opts.Consumers, Records: opts.Access}
-	logs := workers.LogIntake{Level: level, StorageFull: opts.StorageFull, Count: opts.CountLogLines}
+	logs := workers.LogIntake{StorageFull: opts.StorageFull, Count: opts.CountLogLines}
 	jobService := &jobs.Service{
 		Shards: shards, Level: level, Admitter: gate, Clock: clock, Eval: eval, MaxPayload: opts.MaxPayloadBytes,
-		HasKeyLimits: opts.HasKeyLimits, KeepsZeroDelay: opts.KeepsZeroDelay, AcceptsOrderedKeys: opts.AcceptsOrderedKeys,
+		HasKeyLimits: opts.HasKeyLimits, KeepsZeroDelay: opts.KeepsZeroDelay,
 	}
 	return &services{
 		level: level,
@@ -89,12 +89,10 @@ func newServices(opts Options) *services {
 			Shards: shards, Poller: opts.Poller, Clock: clock, Claims: claims, Roster: opts.Workers, Logs: logs, Level: level,
 			Children: jobService, Log: log, Journals: opts.Journals, Stopping: opts.Stopping,
 		},
-		queues: &queues.Service{
-			Store: opts.Queues, Shards: source, Clock: clock, Claims: claims, Workers: opts.ClusterWorkers, Level: level,
-		},
+		queues:  &queues.Service{Store: opts.Queues, Shards: source, Clock: clock, Claims: claims, Workers: opts.ClusterWorkers},
 		tenants: &tenants.Service{Store: opts.Tenants, Usage: opts.Admitter, Clock: clock},
 		pauses:  &pauses.Service{Store: opts.Pauses, Clock: clock},
-		backlog: &backlog.Service{Level: level, Shards: shards, Tasks: gate, Clock: clock, Log: log},
+		backlog: &backlog.Service{Shards: shards, Tasks: gate, Clock: clock, Log: log},
 		cluster: &cluster.Service{
 			Status: opts.Status, Operator: opts.Operator, Verifier: opts.Verifier, Clock: clock, Shards: source,
 			Splits: opts.Splitter, Regions: opts.Regions,
@@ -109,7 +107,7 @@ func newServices(opts Options) *services {
 		reconciler:  &reconciliation.Service{Shards: source, Clock: clock, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},
-		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover, RequireLevel: level.RequireLevel},
+		regions:     &regions.Service{Reporter: opts.Regions, Operator: opts.RegionOperator, Failover: opts.Failover},
 	}
 }
 

@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/carillon-scheduler/carillon/fsm"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 const stepsWithCleanup = `"steps":[{"name":"a"},{"name":"b","after":["a"]},{"name":"c","after":["b"],"when":"cleanup"}]`
@@ -23,19 +20,6 @@ func TestARunTimeoutNeedsStepsAndCleanupNeedsAncestors(t *testing.T) {
 	shows(t, g.as("admin", "PATCH /v1/jobs/flow", `{"runTimeout":"2m"}`, 200), "120s")
 	g.as("admin", "PATCH /v1/jobs/flow?updateMask=steps,runTimeout", `{}`, 200)
 	shows(t, g.as("admin", "POST /v1/jobs", `{"steps":[{"name":"a","when":"cleanup"}]}`, 400), "as soon as the run begins")
-}
-
-func TestRunTimeoutsAndCleanupWaitForTheirLevel(t *testing.T) {
-	g := newGuardedScene(t)
-	g.b.restartAtLevel1().apply(g.b.now, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.CleanupLevel - 1}})
-	run := g.createRun(fanOuts(0, 0))
-	for _, c := range [][2]string{
-		{"POST /v1/jobs", `"runTimeout":"1m","steps":[{"name":"a"}]`}, {"PATCH /v1/jobs/flow", `"runTimeout":"1m"`},
-		{"POST /v1/jobs", stepsWithCleanup}, {"PATCH /v1/jobs/flow", stepsWithCleanup},
-		{"POST /v1/executions/" + run + "/cancel", `"skipCleanup":true`},
-	} {
-		shows(t, g.as("admin", c[0], "{"+c[1]+"}", 412), "needs state machine level 4")
-	}
 }
 
 func TestEachStageOfARunTimeoutIsExplained(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -78,7 +77,7 @@ func resumeFixtureJob(ctx context.Context, e *client.Execution) (result []byte, 
 
 func TestTheCurrentSDKResumesTheJournalsOfARelease(t *testing.T) {
 	withCurrentBinary(t, 4, func(t *testing.T, f *fixture) {
-		for levelFlag, level := range map[string]int{keepLevel: f.Level, raiseLevel: fsm.MaxLevel} {
+		for levelFlag, level := range map[string]int{keepLevel: fsm.BaseLevel, raiseLevel: fsm.MaxLevel} {
 			must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
 				awaitLevel(s, level)
 				complete(s, openLease(f, "durable"), `"succeeded": {}`)
@@ -125,30 +124,5 @@ func TestAnOrderThatAReleaseHasRefundedIsNotShipped(t *testing.T) {
 			}, "caught")
 			expectEqual(s, "the result", got["caught"], "refunded")
 		})
-	})
-}
-
-func TestTheCurrentSDKRunsNoStepThatTheLevelCannotRecord(t *testing.T) {
-	withCurrentBinary(t, 3, func(t *testing.T, f *fixture) {
-		if f.Level >= fsm.StepOutcomeLevel {
-			return // It records every kind of step.
-		}
-		must(t, f.serve(t.Context(), unpackFixture(t, f, stoppedArchive), fixtureEnd, syscall.SIGTERM, func(s *server) {
-			createJob(s, "too-early", "new", `"retry": {"maxAttempts": 1}`)
-			tick(s)
-			got := work(s, "new", func(ctx context.Context, _ *client.Execution) ([]byte, error) {
-				charge := func(context.Context) ([]byte, error) {
-					t.Error("the function was called")
-					return nil, nil
-				}
-				if f.Level < fsm.JournalLevel {
-					return durable.Run(ctx, "charge", charge)
-				}
-				return durable.RunWith(ctx, "charge", durable.Policy{}, charge)
-			}, "too-early")
-			if !strings.Contains(got["too-early"], "upgrade the server to 0.5.0") {
-				s.fail("the attempt ended with %q", got["too-early"])
-			}
-		}, keepLevel))
 	})
 }

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 )
 
@@ -70,7 +69,7 @@ func unpackFixture(t *testing.T, f *fixture, archive string) string {
 }
 
 // expectWhole opens a data directory twice, because the first start may migrate it. The second start runs the pending work, at
-// the release's level or, with raise, at the newest.
+// the last release's level or, with raise, at the newest.
 func expectWhole(t *testing.T, f *fixture, archive string, raise bool, flags ...string) {
 	t.Helper()
 	dir := unpackFixture(t, f, archive)
@@ -84,29 +83,18 @@ func expectWhole(t *testing.T, f *fixture, archive string, raise bool, flags ...
 		}
 	}, append(flags, keepLevel)...))
 
-	want, levelFlag := f.Level, keepLevel
+	want, levelFlag := fsm.BaseLevel, keepLevel
 	if raise {
 		want, levelFlag = fsm.MaxLevel, raiseLevel
 	}
 	must(t, f.serve(t.Context(), dir, fixtureEnd, syscall.SIGTERM, func(s *server) {
 		awaitLevel(s, want)
-		s.await("ordered keys are accepted only from their level", func() bool { return acceptsOrderedKeys(s) == (want >= jobid.KeyLevel) })
 		expectObservations(s, &f.report)
 		expectDeliveries(s, f.Deliveries, runPendingWork(s, f.OpenLeases))
 	}, append(flags, levelFlag)...))
 }
 
-// acceptsOrderedKeys sends a batch whose only item is invalid. It reads the raw response, because earlier schemas lack the field.
-func acceptsOrderedKeys(s *server) bool {
-	status, body, err := s.send(http.MethodPost, "/carillon.v1.JobService/BatchCreateJobs", `{"items": [{}], "withDetails": true}`)
-	var response struct{ AcceptsOrderedKeys bool }
-	if status != http.StatusOK || json.Unmarshal(body, &response) != nil {
-		s.fail("BatchCreateJobs: status %d, error %v: %s", status, err, body)
-	}
-	return response.AcceptsOrderedKeys
-}
-
-// keepLevel keeps a server from raising its level in the middle of a slow test.
+// keepLevel keeps a server at fsm.BaseLevel, and from raising its level in the middle of a slow test.
 const keepLevel = "--raise-level-after=24h"
 
 const raiseLevel = "--raise-level-after=1s"

@@ -27,7 +27,7 @@ func (w *crew) startFilterTask() {
 	if c.rng.IntN(3) == 0 {
 		task.Filter.Labels = []*storagev1.LabelSelector{{Key: "team", Value: "a"}}
 	}
-	if f := task.Filter; c.atLevel(fsm.SelectionLevel) && task.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS && w.asked%2 == 0 {
+	if f := task.Filter; task.Kind == storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS && w.asked%2 == 0 {
 		f.Selection = &storagev1.Selection{Tenant: f.Tenant, Queue: f.Queue, IdPrefix: f.IdPrefix, Labels: f.Labels}
 		if w.asked%4 == 0 {
 			task.Kind = storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS

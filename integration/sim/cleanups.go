@@ -14,7 +14,7 @@ import (
 // planCancellation gives some durable jobs a cleanup timeout, and cancels them a little later.
 func (w *crew) planCancellation(item *storagev1.CreateJob) {
 	c := w.c
-	if !c.atLevel(fsm.CleanupTimeoutLevel) || c.rng.IntN(3) != 0 {
+	if c.runsOldRelease() || c.rng.IntN(3) != 0 {
 		return
 	}
 	item.Template.CleanupTimeoutMs = c.between(1000, 4000)

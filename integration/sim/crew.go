@@ -138,7 +138,7 @@ func (w *crew) create(next func(fsm.Result)) {
 	j.shard = c.shardOf(j.tenant, j.id)
 	item := w.definition(j)
 	item.Hash, item.KeyHash = hash, uint64(w.asked)
-	if w.asked%4 == 0 && c.atLevel(fsm.CreateBeforeLevel) {
+	if w.asked%4 == 0 && !c.runsOldRelease() {
 		item.CreateBeforeMs = c.trueMS() + int64(w.asked%3)*200
 	}
 	knows := c.rng.IntN(2) == 0

@@ -13,7 +13,7 @@ func (w *crew) definition(j job) *storagev1.CreateJob {
 		Template: w.template(),
 	}
 	if isRecurring(d.Schedule) && c.rng.IntN(3) == 0 {
-		d.Overlap, d.StrictOverlap = storagev1.Overlap_OVERLAP_SKIP, w.hasJobFeatures() && c.rng.IntN(2) == 0
+		d.Overlap, d.StrictOverlap = storagev1.Overlap_OVERLAP_SKIP, !c.runsOldRelease() && c.rng.IntN(2) == 0
 	}
 	return d
 }
@@ -32,11 +32,11 @@ func (w *crew) template() *storagev1.Template {
 			FirstDelayMs: oneOf[int64](c, 100, 800), FactorThousandths: 2000, MaxDelayMs: 1000, JitterThousandths: 100,
 		},
 	}
-	if w.hasJobFeatures() {
+	if !c.runsOldRelease() {
 		t.Retry.MaxElapsedMs = oneOf[int64](c, 0, 0, 2000)
-		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0 && c.atLevel(fsm.StrictElapsedLevel)
+		t.Retry.StrictMaxElapsed = t.Retry.MaxElapsedMs > 0 && t.Priority%2 == 0
+		t.AtMostOnce = t.Priority == 4
 	}
-	t.AtMostOnce = t.Priority == 4 && c.atLevel(fsm.AtMostOnceLevel)
 	t.SafeDefaults = t.Priority != 6 && c.atLevel(fsm.SafeDefaultsLevel)
 	if t.Priority%3 == 0 {
 		t.Retry.MaxAttempts = defaultAttempts
@@ -50,7 +50,7 @@ const defaultAttempts, safeAttempts = 5, 20
 
 // queueRetry returns a retry policy for a queue, or nil.
 func (w *crew) queueRetry() *storagev1.RetryPolicy {
-	if w.frozen%3 == 0 || !w.c.atLevel(fsm.QueueRetryLevel) {
+	if w.frozen%3 == 0 {
 		return nil
 	}
 	return &storagev1.RetryPolicy{MaxAttempts: uint32(1 + w.frozen%4), FirstDelayMs: 100, FactorThousandths: 2000, MaxDelayMs: 1000}

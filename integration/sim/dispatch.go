@@ -275,26 +275,6 @@ func (d *dispatcher) countFullDueSet(p dispatch.Proposal) {
 	}
 }
 
-// imitateOlderRelease sometimes makes an advance lease jobs itself, as leaders did before claims could pick timers. The dispatcher
-// does not learn of those leases, so it is then replaced, as in an upgrade.
-func (d *dispatcher) imitateOlderRelease(p *dispatch.Proposal) {
-	c, done := d.n.c, p.Done
-	if c.level >= fsm.TimerPickLevel || c.atLevel(fsm.TimerPickLevel) || !c.chance(4) {
-		return
-	}
-	k := c.crew.newClaim("older")
-	p.Command.Advance.Demand = []*storagev1.Demand{{ClaimId: k.id, Worker: k.worker, Queues: k.queues, Max: uint32(k.max)}}
-	p.Command.Advance.Backlogged = [][]byte{fsm.ReadyPriorityPrefix("q0", 0)}
-	p.Done = func(r fsm.Result, err error) {
-		if done(r, err); len(r.Leases) > 0 {
-			c.count(BacklogBypassed)
-			c.crew.workAll(r.Leases)
-			d.isRebuilt = true
-			d.after(microsecond, d.n.rebuild)
-		}
-	}
-}
-
 // host gives the real dispatcher the node's replicas and clock.
 type host struct{ d *dispatcher }
 
@@ -310,7 +290,7 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 		earlier := d.next[p.Shard]
 		if p.Command.Advance != nil {
 			d.countFullDueSet(p)
-			d.imitateOlderRelease(&p)
+			d.imitateOldRelease(&p)
 		}
 		d.inFlight++
 		d.n.submit(replica.Proposal{Shard: p.Shard, Command: p.Command, Last: true}, func(r fsm.Result, err error) {

@@ -18,9 +18,6 @@ const exactDelayMS = 30 * 24 * 60 * 60 * 1000
 // Every try that is accepted must get the same id.
 func (w *crew) raceExactKeys() {
 	c := w.c
-	if !c.atLevel(fsm.ExactKeyLimitsLevel) {
-		return
-	}
 	soon := func(do func()) {
 		w.waiting++
 		c.after(c.between(0, 100*millisecond), func() {

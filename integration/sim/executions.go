@@ -49,10 +49,10 @@ func (in *entry) extended(h *storagev1.Heartbeat, item fsm.Item) {
 		return
 	}
 	id, _ := fsm.ParseExecutionID(h.ExecutionId) // it was accepted
-	if j := in.s.jobs[id.JobID]; in.level >= 3 && (j.deleted || j.incarnation > id.Incarnation) && !item.CancelRequested {
+	if j := in.s.jobs[id.JobID]; (j.deleted || j.incarnation > id.Incarnation) && !item.CancelRequested {
 		in.c.fail("shard %d: the worker of %s was not told that its job is deleted", in.shard, id)
 	}
-	l.workerEnforces = l.workerEnforces || h.WorkerEnforcesTimeout && in.level >= 3
+	l.workerEnforces = l.workerEnforces || h.WorkerEnforcesTimeout
 	in.extendedWithinTimeout(l, item.DeadlineMS)
 	l.deadline = max(l.deadline, item.DeadlineMS)
 }
@@ -170,9 +170,7 @@ func (in *entry) transition(id fsm.Identity, x *execution, ev *storagev1.Event) 
 		if x.token != 0 {
 			in.completed(id, x)
 		} else if ev.Type == storagev1.EventType_EVENT_TYPE_SNOOZED { // after RELEASED
-			if in.c.count(waitedForUpgrade); in.s.level < 4 {
-				in.c.fail("shard %d: %s waits for a newer worker at level %d", in.shard, id, in.s.level)
-			}
+			in.c.count(waitedForUpgrade)
 		}
 		if ev.Type != storagev1.EventType_EVENT_TYPE_RETRYING && ev.Type != storagev1.EventType_EVENT_TYPE_SNOOZED {
 			x.ended, x.endedIn = ev.Type, in.number

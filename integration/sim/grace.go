@@ -1,7 +1,6 @@
 package sim
 
-// graceLevel is the level from which outages only suspend the grace period of an overdue lease.
-const graceLevel = 5
+import "github.com/carillon-scheduler/carillon/fsm"
 
 // leaderStarted records a new leadership. It restarts the duration of each lease. One that was overdue already is postponed by the time
 // since the previous entry, during which its worker may have been unable to call.
@@ -19,7 +18,7 @@ func (in *entry) leaderStarted() {
 
 // wasOverdue reports whether a lease may have been in its grace period at the given time.
 func (in *entry) wasOverdue(l *lease, atMS int64) bool {
-	return in.level >= graceLevel && l.deadline <= atMS
+	return in.level >= fsm.BaseLevel && l.deadline <= atMS
 }
 
 // beganMS returns the latest time at which the stall can have begun.

@@ -35,7 +35,7 @@ func (w *crew) operateJournals() {
 	}
 	failed := c.model.failedChildren
 	c.model.restoredChildren, c.model.failedChildren = nil, nil
-	if !c.busy || w.waiting > maxWaiting || !c.atLevel(fsm.JournalLevel) {
+	if !c.busy || w.waiting > maxWaiting {
 		return
 	}
 	for _, id := range failed {
@@ -95,9 +95,7 @@ func (w *crew) stages(e *storagev1.Execution) [][]*storagev1.JournalWrite {
 		{Name: "settle", Kind: storagev1.JournalKind_JOURNAL_KIND_SLEEP, HasDelay: true, DelayMs: w.c.between(0, 2000)},
 		{Name: hurrySignal, Kind: wait, Signals: []string{hurrySignal}, HasDelay: true, DelayMs: w.c.between(0, 1000)},
 	}}
-	if w.c.atLevel(fsm.StepOutcomeLevel) {
-		stages = append(stages, []*storagev1.JournalWrite{w.callFlaky(e)})
-	}
+	stages = append(stages, []*storagev1.JournalWrite{w.callFlaky(e)})
 	if w.c.atLevel(fsm.SafeDefaultsLevel) {
 		stages = append(stages, []*storagev1.JournalWrite{child(outlivingChild)})
 	}
@@ -143,7 +141,7 @@ func (a *durableAttempt) record(stages [][]*storagev1.JournalWrite) {
 	a.send(a.job.shard, &storagev1.Command{JournalWrites: writes}, func(r fsm.Result) {
 		switch pending, hasLease := a.pendingAfter(r); {
 		case !hasLease, a.c.chance(20): // or the worker dies
-		case len(pending) > 1 && a.c.atLevel(fsm.StepOutcomeLevel) && a.c.rng.IntN(2) == 0:
+		case len(pending) > 1 && a.c.rng.IntN(2) == 0:
 			a.linger(pending, stages)
 			return
 		case len(pending) > 0:

@@ -21,9 +21,7 @@ func (w *crew) createKeyed() {
 		item.UniqueKey = key
 	} else {
 		item.DebounceKey, item.Template.Debounced = key, item.Template.SafeDefaults
-		if c.atLevel(fsm.KeyOptionsLevel) {
-			item.SupersedeRetries, item.DebounceMaxWaitMs = oneOf(c, false, true), oneOf[int64](c, 0, 1000)
-		}
+		item.SupersedeRetries, item.DebounceMaxWaitMs = oneOf(c, false, true), oneOf[int64](c, 0, 1000)
 	}
 	item.JobId = idhash.KeyPrefix(item.JobId, item.Template.Queue, item.UniqueKey, item.DebounceKey)
 	shard := c.shardOf(tenant, item.JobId)
@@ -80,14 +78,14 @@ func (in *entry) takeKey(j *jobModel) {
 	}
 }
 
-// retakeKey checks K1 for a requeue: from level 3 on, no other unfinished job has the unique key. A debounced job with safe defaults
+// retakeKey checks K1 for a requeue: no other unfinished job has the unique key. A debounced job with safe defaults
 // has no newer job.
 func (in *entry) retakeKey(j *jobModel) {
 	j.wasRequeued = true
 	if j.isDebounced && j.hasNewerJob {
 		in.c.fail("K1: shard %d: incarnation %d was requeued, although its debounce key has a newer job", in.shard, j.incarnation)
 	}
-	if j.uniqueKey != "" && in.level >= 3 {
+	if j.uniqueKey != "" {
 		j.keyQueue = j.queue
 		in.requireKeyFree(j, in.s.keyHolders[j.uniqueKey], in.s.revived[j.uniqueKey+j.queue])
 		in.s.revived[j.uniqueKey+j.queue] = j

@@ -131,6 +131,7 @@ const (
 	backlogTakenOver
 	backlogSplit
 	backlogUpgraded
+	crashedInRaise
 	durableJobSucceeded
 	signalledEarly
 	waitTimedOut
@@ -187,6 +188,7 @@ func (k Kind) String() string {
 		"leasing advances of older releases", "waits for a newer worker", "claims that waited at another node",
 		"timers leased by a pick", "timers leased under a limit", "postponed spills", "jobs that the stopped clock kept from being missed",
 		"spills from a full due set", "takeovers during a postponed spill", "splits during a postponed spill", "levels raised with a backlog",
+		"crashes during the raise of old data",
 		"durable jobs succeeded", "signals before the first attempt", "waits timed out", "sleeps and waits finished together",
 		"functions that failed permanently", "failures recorded with details", "cleanups after a cancellation",
 		"failures of children undone by a requeue",

@@ -17,7 +17,7 @@ func logLines(fencing, n uint64) (lines []*storagev1.LogLine) {
 
 // logged checks that the lines of an accepted heartbeat are stored exactly once, and under their own lease.
 func (in *entry) logged(h *storagev1.Heartbeat, item fsm.Item, rows fsm.Reader) {
-	if item.Refusal != nil || len(h.Logs) == 0 || in.level < fsm.AttemptLogLevel {
+	if item.Refusal != nil || len(h.Logs) == 0 {
 		return
 	}
 	id, _ := fsm.ParseExecutionID(h.ExecutionId) // it was accepted

@@ -13,16 +13,14 @@ const (
 	eventsMaxAgeMS = 5000
 )
 
-// upgrade simulates the end of a rolling upgrade by one or more levels, and schedules the next one. Each leader notices it in its
-// own time, so the shards are at different levels for a while.
+// upgrade simulates the end of a rolling upgrade. Each leader notices it in its own time, so the shards differ for a while.
 func (c *cluster) upgrade() {
 	if c.level == fsm.MaxLevel {
 		return
 	}
 	c.after(c.between(2*second, 6*second), func() {
-		c.level = uint32(c.between(int64(c.level)+1, fsm.MaxLevel))
+		c.level = fsm.MaxLevel
 		c.logf("every node supports level %d", c.level)
-		c.upgrade()
 	})
 }
 
@@ -58,7 +56,7 @@ func (l *leadership) maintain() {
 			l.propose(cmd, func(fsm.Result, error) {}) // The next round repeats what has failed.
 		}
 	}
-	if fsm.ReadMeta(rows).GetLevel() < c.level {
+	if c.level > fsm.BaseLevel && fsm.ReadMeta(rows).GetLevel() < c.level {
 		propose(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: c.level}})
 	}
 	if !l.quarantined && fsm.HousekeepDue(rows, l.n.clockMS(), eventsMaxAgeMS) {

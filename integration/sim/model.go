@@ -184,6 +184,7 @@ func (m *model) applied(by *machine, rows fsm.Reader, index uint64, e *storagev1
 			in.stopped(e, rows, results[i].Leases)
 		}
 	}
+	in.checkFirstRaise(by.n, results)
 	s.clockMS = max(s.clockMS, e.StampMs)
 	fsm.Events(rows, s.offset, func(offset uint64, record *storagev1.EventRecord) bool {
 		if record.Index != index {

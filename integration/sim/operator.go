@@ -17,17 +17,14 @@ func (w *crew) operate() {
 	if w.waiting > maxWaiting {
 		return
 	}
-	operations := []func(){w.handleDeadLetters, w.cancelBackfill}
-	if w.hasJobFeatures() {
-		operations = append(operations, w.createKeyed, w.createKeyed, w.createKeyed, w.startFilterTask, w.retryNow, w.audit)
+	operations := []func(){
+		w.handleDeadLetters, w.cancelBackfill, w.createKeyed, w.createKeyed, w.createKeyed, w.startFilterTask, w.retryNow, w.audit,
 	}
 	operations[c.rng.IntN(len(operations))]()
 }
 
 // maxWaiting is the number of unanswered requests above which operate pauses, so that retries do not use up a run's steps.
 const maxWaiting = 20
-
-func (w *crew) hasJobFeatures() bool { return w.c.atLevel(fsm.JobFeaturesLevel) }
 
 // send is ask for a command that is the same in every attempt.
 func (w *crew) send(shard uint32, cmd *storagev1.Command, answer func(fsm.Result)) {

@@ -29,7 +29,7 @@ func (in *entry) noteBacklog(cmd *storagev1.Command) {
 		in.c.count(backlogTakenOver)
 	case cmd.SealSplit != nil && fsm.IsDeferring(fsm.ReadMeta(in.rows), in.stampMS):
 		in.c.count(backlogSplit)
-	case in.level < fsm.TimerPickLevel && cmd.GetRaiseLevel().GetLevel() >= fsm.TimerPickLevel && fsm.ReadMeta(in.rows).Ready >= backlog:
+	case in.level < fsm.BaseLevel && cmd.GetRaiseLevel().GetLevel() == fsm.BaseLevel && fsm.ReadMeta(in.rows).Ready >= backlog:
 		in.c.count(backlogUpgraded)
 	}
 }

@@ -21,9 +21,7 @@ func (w *crew) damageShard() {
 		return
 	}
 	c.after(c.between(500*millisecond, 3*second), w.damageShard)
-	if w.hasJobFeatures() {
-		w.send(c.randomShard(), &storagev1.Command{RequestId: damageRequest, Verify: &storagev1.Verify{Id: damageRequest}}, ignore)
-	}
+	w.send(c.randomShard(), &storagev1.Command{RequestId: damageRequest, Verify: &storagev1.Verify{Id: damageRequest}}, ignore)
 }
 
 // damage removes a row that can be derived from others, or miscounts the jobs. The choice depends only on the rows and the index.

@@ -19,6 +19,9 @@ func (c *cluster) replicaSettings() replica.Config {
 		// The entries here are small, so lower thresholds are needed to mix all the ways of applying them.
 		DeferWrites: 32 << c.rng.IntN(9), HandOffWrites: 1 << c.rng.IntN(8),
 	}
+	if c.runsOldRelease() {
+		cfg.Faults.FirstLevel = c.level
+	}
 	cacheBytes := int64(tuning.RowCacheBytes)
 	if c.cfg.SmallLimits {
 		cfg.LogBytes, cacheBytes = 16<<10<<c.rng.IntN(3), 4<<10<<c.rng.IntN(7)

@@ -50,6 +50,7 @@ type Config struct {
 	// Rollbacks restores disks from earlier copies.
 	Rollbacks bool
 	// StartLevel is the state machine level of the new cluster. It is raised to fsm.MaxLevel during the run. 0 means fsm.MaxLevel.
+	// Below fsm.BaseLevel, an old release stores jobs first, and then all its nodes are killed.
 	StartLevel uint32
 	// SmallLimits replaces production settings with tiny ones, so that a short run truncates logs and fills caches and queues.
 	SmallLimits bool
@@ -68,9 +69,9 @@ type Config struct {
 	Archive bool
 	// Regions runs six nodes in two regions, between which an operator switches over. It excludes Restore.
 	Regions bool
-	// Workflows adds sequences and workflows to the workload, once every shard is at their level.
+	// Workflows adds sequences and workflows to the workload.
 	Workflows bool
-	// journals adds jobs with durable steps, signals and children, once every shard is at their level.
+	// journals adds jobs with durable steps, signals and children.
 	journals bool
 	// isWide runs nine nodes with nine shards. It excludes Splits and Regions.
 	isWide bool
@@ -197,6 +198,8 @@ type cluster struct {
 	backingUp bool
 	// level is the highest state machine level that every node supports.
 	level uint32
+	// oldReleaseEndMS is the true time by which the nodes of an old release had been killed, or 0.
+	oldReleaseEndMS int64
 
 	// layout is the true shard map, which changes when the first replica applies a seal. Each node routes by a map of its own.
 	layout *shard.Map
@@ -273,10 +276,13 @@ func (c *cluster) play() error {
 	if err := c.form(nodes); err != nil {
 		return err
 	}
+	c.plane.start(c)
+	if c.runsOldRelease() {
+		c.playOldRelease()
+	}
 	c.trouble = !c.cfg.Quiet
 	c.upgrade()
 	c.crew.start()
-	c.plane.start(c)
 	if c.cfg.Splits || c.cfg.Regions {
 		c.beginLull()
 	}

@@ -10,7 +10,7 @@ import (
 
 // attemptTimeout returns a random attempt timeout, which may be shorter or longer than a lease, or 0 for none.
 func (w *crew) attemptTimeout() int64 {
-	if !w.hasJobFeatures() || w.c.rng.IntN(3) > 0 {
+	if w.c.runsOldRelease() || w.c.rng.IntN(3) > 0 {
 		return 0
 	}
 	return w.c.between(200, 2*leaseMS)

@@ -43,10 +43,10 @@ func stepResult(e *storagev1.Execution) []byte {
 func (w *crew) operateWorkflows() {
 	c := w.c
 	c.after(c.between(100*millisecond, 700*millisecond), w.operateWorkflows)
-	if w.waiting > maxWaiting || !c.atLevel(fsm.WorkflowLevel) {
+	if w.waiting > maxWaiting {
 		return
 	}
-	if c.busy && c.atLevel(fsm.OrderedRequeueLevel) {
+	if c.busy {
 		w.requeueSequences()
 	}
 	for _, id := range c.model.resumable {
@@ -69,7 +69,7 @@ func (w *crew) resume(id fsm.Identity) {
 	run := c.model.runs[runKey(&storagev1.Event{
 		Tenant: id.Tenant, JobId: id.JobID, Incarnation: id.Incarnation, Kind: id.Kind, NominalMs: id.NominalMS, Discriminator: id.Discriminator,
 	})]
-	if run != nil && c.busy && c.atLevel(fsm.RedefineLevel) && c.rng.IntN(2) == 0 {
+	if run != nil && c.busy && c.rng.IntN(2) == 0 {
 		w.send(shard, &storagev1.Command{UpdateJob: &storagev1.UpdateJob{
 			Tenant: id.Tenant, JobId: id.JobID, IdempotencyKey: key, Hash: hash, Fields: []string{"steps"}, Template: &storagev1.Template{Steps: w.steps()},
 		}}, ignore)
@@ -127,7 +127,7 @@ func (w *crew) createWorkflow() {
 		item.Schedule = &storagev1.Schedule{Every: &storagev1.Every{IntervalMs: c.between(500, 1500), MaxRuns: 2}}
 		item.Overlap = oneOf(c, storagev1.Overlap_OVERLAP_ALLOW, storagev1.Overlap_OVERLAP_SKIP)
 	}
-	if w.asked%4 == 0 && c.atLevel(fsm.CleanupLevel) {
+	if w.asked%4 == 0 {
 		t := item.Template
 		item.JobId, t.RunTimeoutMs, t.Steps[len(t.Steps)-1].When = item.JobId+timedSuffix, 3000, storagev1.StepCondition_STEP_CONDITION_CLEANUP
 	}

@@ -199,10 +199,8 @@ func (c *Coordinator) givesUp(o *Observation, r *control.SplitRecord) bool {
 			}
 		}
 	}
-	switch old, loosened := o.oldBinary(), o.loosenedLimits(); {
+	switch loosened := o.loosenedLimits(); {
 	case r.Phase == backend.SplitCancelling:
-	case old != "":
-		fail(r, old)
 	case loosened != "" && !r.LoosenKeyLimits:
 		fail(r, loosened)
 	case c.isStalled(o):

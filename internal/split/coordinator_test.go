@@ -77,7 +77,6 @@ func TestASplitGivesUpBeforeTheSeal(t *testing.T) {
 		"disk reserve":        func(f *fixture) { f.Reports["b"].SpareBytes = new(uint64) },
 		"failed verification": func(f *fixture) { f.Reports["b"].Copy = clusterv1.CopyState_COPY_STATE_MISMATCH },
 		"copies differ":       func(f *fixture) { f.Reports["b"].Verification.Digest++ },
-		"without splits":      func(f *fixture) { f.Placement.Stores[3].Level-- },
 		"fairness key":        func(f *fixture) { f.KeyLimited = []string{"mail"} },
 		"a row is missing": func(f *fixture) { // the replica's status still has the result of an earlier check
 			f.Reports["b"].Verification.Violations = VerificationOf(replica.CopyCheck{Complete: true, Problem: "a row is missing"}, 20).Violations

@@ -112,7 +112,7 @@ func refuse(code fsm.Code, field, format string, args ...any) error {
 
 // Obstacle returns what prevents the split of a shard, or "". So does each of the methods that it calls.
 func (c *Cluster) Obstacle(id uint32, metas map[uint32]*storagev1.Meta) string {
-	return cmp.Or(c.mapObstacle(id), c.oldBinary(), c.shardObstacle(metas), c.replicaObstacle(id))
+	return cmp.Or(c.mapObstacle(id), c.shardObstacle(metas), c.replicaObstacle(id))
 }
 
 func (c *Cluster) mapObstacle(id uint32) string {
@@ -129,25 +129,12 @@ func (c *Cluster) mapObstacle(id uint32) string {
 	return ""
 }
 
-// oldBinary considers all nodes, because each must understand the new map.
-func (c *Cluster) oldBinary() string {
-	for _, s := range c.Placement.Stores {
-		if s.State != control.StoreGone && s.Level < fsm.SplitLevel {
-			return fmt.Sprintf("node %s runs a release without splits; upgrade or remove it", s.Name)
-		}
-	}
-	return ""
-}
-
 // shardObstacle considers all shards, because any of them may distribute the permits of a limit to the children.
 func (c *Cluster) shardObstacle(metas map[uint32]*storagev1.Meta) string {
 	for _, id := range c.Map.Shards() {
 		switch meta := metas[id]; {
 		case meta == nil:
 			return fmt.Sprintf("shard %d cannot be read; see 'carillon cluster status'", id)
-		case meta.Level < fsm.SplitLevel:
-			return fmt.Sprintf("shard %d has not reached state machine level %d, which happens --raise-level-after the last node's upgrade",
-				id, fsm.SplitLevel)
 		case meta.Quarantine != nil:
 			return fmt.Sprintf("shard %d is in quarantine after a restore; release it first with 'carillon backup release'", id)
 		case meta.Split != nil:

@@ -28,7 +28,7 @@ func newFixture(t *testing.T) *fixture {
 	f.NowMS, f.Reports = 1e12, map[string]*Report{}
 	placed := control.Shard{ID: 1, Gen: 1}
 	for i, name := range []string{"a", "b", "c", "d"} {
-		store := control.StoreRecord{UUID: name, Name: name, State: control.StoreUp, Live: true, Level: fsm.SplitLevel}
+		store := control.StoreRecord{UUID: name, Name: name, State: control.StoreUp, Live: true}
 		f.Placement.Stores = append(f.Placement.Stores, control.StoreView{StoreRecord: store})
 		if i < control.MaxReplicas {
 			placed.Replicas = append(placed.Replicas, control.Replica{RID: uint64(i + 1), Store: name})
@@ -43,7 +43,7 @@ func (f *fixture) setShards(n uint32) {
 	var ids []uint32
 	f.metas = map[uint32]*storagev1.Meta{}
 	for i := range n {
-		ids, f.metas[i+1] = append(ids, i+1), &storagev1.Meta{Level: fsm.SplitLevel}
+		ids, f.metas[i+1] = append(ids, i+1), &storagev1.Meta{}
 	}
 	f.Map = shard.EvenMap(1, ids...)
 	f.LocalMap = f.Map
@@ -74,9 +74,6 @@ func TestPlanRefusesAnUnsafeSplit(t *testing.T) {
 		"last two slots":        {func(f *fixture) { f.setSlots(2) }, ""},
 		"one below the maximum": {func(f *fixture) { f.setShards(maxShards - 1) }, ""},
 		"single slot":           {func(f *fixture) { f.setSlots(1) }, "single slot"},
-		"old binary":            {func(f *fixture) { f.Placement.Stores[3].Level-- }, "node d runs a release without splits"},
-		"removed old binary":    {func(f *fixture) { f.Placement.Stores[3].Level, f.Placement.Stores[3].State = 1, control.StoreGone }, ""},
-		"low level":             {func(f *fixture) { f.metas[2].Level-- }, "shard 2 has not reached"},
 		"quarantine":            {func(f *fixture) { f.metas[2].Quarantine = &storagev1.Quarantine{} }, "quarantine"},
 		"unavailable shard":     {func(f *fixture) { f.metas[2] = nil }, "shard 2 cannot be read"},
 		"forgotten split":       {func(f *fixture) { f.metas[2].Split = &storagev1.Split{} }, "earlier split"},

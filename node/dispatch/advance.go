@@ -39,7 +39,7 @@ func (pl *plan) advance(sh *shard) {
 	r.timers = append(r.timers, s.Fire...)
 	r.advance = &storagev1.Advance{Limit: uint32(max(1, len(s.Fire))), Defers: defers}
 	// Without names, the oldest timers fire. That is cheaper, and the same if none is to remain.
-	if defers || sh.index.PicksTimers() && len(r.timers) < sh.timers.Due() {
+	if defers || len(r.timers) < sh.timers.Due() {
 		for _, t := range s.Fire {
 			r.advance.Timers = append(r.advance.Timers, bytes.Clone(sh.timers.Key(t)))
 		}

@@ -22,7 +22,7 @@ type expected struct {
 // expect adds the due jobs that the shard's next entry creates, if a poll is waiting for their queue and the entry has room to lease them.
 func (pl *plan) expect(sh *shard, next []*storagev1.Command) {
 	d := pl.d
-	if len(next) == 0 || d.stopped || !sh.index.PicksTimers() || !pl.canOpen(sh) {
+	if len(next) == 0 || d.stopped || !pl.canOpen(sh) {
 		return
 	}
 	var jobs []*storagev1.CreateJob

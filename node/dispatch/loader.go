@@ -207,7 +207,7 @@ func readError(what string, shard uint32, rows Rows, err error) error {
 // loadSettings reads and applies the settings of queues and tenants.
 func (ld *loader) loadSettings(sh *shard) error {
 	rows := ld.host.Rows(sh.id)
-	loaded, err := ready.ReadSettings(rows, storedMeta(rows).GetLevel())
+	loaded, err := ready.ReadSettings(rows)
 	if err = readError("settings", sh.id, rows, err); err != nil {
 		return err
 	}
@@ -216,7 +216,6 @@ func (ld *loader) loadSettings(sh *shard) error {
 	ld.pending.loadingSettings = false
 	if !sh.dropped {
 		ld.ready.SetSettings(sh.index, loaded)
-		ld.timers.setLimits()
 		signal(ld.wakePlanner)
 	}
 	return nil

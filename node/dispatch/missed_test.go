@@ -23,7 +23,7 @@ func TestAPauseEndsBetweenTheOccurrencesThatAreNoticedWithIt(t *testing.T) {
 	})
 }
 
-// Jobs with a start deadline never wait as timers for a worker, and below level 4 no job does.
+// Jobs with a start deadline never wait as timers for a worker.
 func TestABusyNodeMissesNoJobThatItIsTooSlowToFire(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		const jobs = 6 * fsm.MaxBatch

@@ -267,28 +267,25 @@ func TestOverloadMissesNoJob(t *testing.T) {
 		work(n)
 		n.failOver(time.Second)
 	}
-	// An older leader defers the jobs at level 3, and this one takes over.
-	inheritAt := func(level uint32) func(*modelledNode) {
-		return func(n *modelledNode) {
-			for ; n.clock.Sub(n.began) < late; n.clock = n.clock.Add(5 * time.Second) {
-				n.applyNow(0, &storagev1.Command{Advance: &storagev1.Advance{Defers: true}})
-			}
-			n.level = level
-			n.failOver(time.Second)
+	// A leader of version 0.3.0 defers the jobs, and this one takes over.
+	inherit := func(n *modelledNode) {
+		for ; n.clock.Sub(n.began) < late; n.clock = n.clock.Add(5 * time.Second) {
+			n.applyNow(0, &storagev1.Command{Advance: &storagev1.Advance{Defers: true}})
 		}
+		n.level = fsm.BaseLevel
+		n.failOver(time.Second)
 	}
 	for name, c := range map[string]struct {
 		overload
 		fallBehind func(*modelledNode)
 	}{
-		"one-shot jobs":                {overload{shape: skewTenants}, work},
-		"recurring jobs":               {overload{recurs: true}, work},
-		"beyond the due set":           {overload{maxTimers: 1500}, work},
-		"failover":                     {overload{}, failOver},
-		"failover beyond the due set":  {overload{maxTimers: 1500}, failOver},
-		"workers stop":                 {overload{}, func(n *modelledNode) { work(n); n.idle(late) }},
-		"level 3 deferral":             {overload{level: 3}, inheritAt(3)},
-		"level 3 deferral, at level 4": {overload{level: 3, maxTimers: 1000}, inheritAt(4)},
+		"one-shot jobs":               {overload{shape: skewTenants}, work},
+		"recurring jobs":              {overload{recurs: true}, work},
+		"beyond the due set":          {overload{maxTimers: 1500}, work},
+		"failover":                    {overload{}, failOver},
+		"failover beyond the due set": {overload{maxTimers: 1500}, failOver},
+		"workers stop":                {overload{}, func(n *modelledNode) { work(n); n.idle(late) }},
+		"deferral of version 0.3.0":   {overload{level: 3, maxTimers: 1000}, inherit},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := c.slow()

@@ -211,7 +211,6 @@ func TestACompletionThatOtherWorkWaitsForIsProposedAtOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			ticking(t, []time.Duration{10 * time.Millisecond}, func(t *testing.T, w *world, _ *storagev1.Execution) {
-				w.do(0, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.WorkflowLevel}})
 				w.do(0, &storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{
 					{Tenant: "t", JobId: "{s}a", Hash: []byte{1}, Schedule: &storagev1.Schedule{}, Template: template},
 				}}})

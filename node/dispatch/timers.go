@@ -22,15 +22,14 @@ type timerIndex struct {
 	ticker    tick.Ticker
 }
 
-// setLimits must be called when the number of shards or the level of one changes.
+// setLimits must be called when the number of shards changes.
 func (ti *timerIndex) setLimits() {
 	for _, sh := range ti.shards.led {
 		share := ti.cfg.MaxTimers / len(ti.shards.led)
-		l := timers.Limits{HorizonMS: ti.cfg.Horizon.Milliseconds(), Scheduled: max(64, min(share/8, maxScheduledPerShard)), Urgent: 2 * roundLimit}
-		if sh.index.PicksTimers() {
-			l.Waiting = max(1, share)
+		sh.timers.Limits = timers.Limits{
+			HorizonMS: ti.cfg.Horizon.Milliseconds(), Scheduled: max(64, min(share/8, maxScheduledPerShard)), Waiting: max(1, share),
+			Urgent: 2 * roundLimit,
 		}
-		sh.timers.Limits = l
 	}
 }
 

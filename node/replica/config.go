@@ -159,6 +159,8 @@ type Faults struct {
 	SplitSkipsDeletes bool
 	// SplitKeepsStaleCopy keeps a split's copy when a snapshot replaces the parent's rows.
 	SplitKeepsStaleCopy bool
+	// FirstLevel replaces fsm.BaseLevel in the first entry of a leadership, unless it is 0.
+	FirstLevel uint32
 	// SealedParentReads lets Core.ReadIndex succeed on a sealed shard.
 	SealedParentReads bool
 	// HoldIgnored truncates entries that are held for the archive.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 
@@ -140,10 +141,16 @@ func (pr *proposer) readAhead(r *replica, e *storagev1.Entry) {
 	}
 }
 
+// proposeLeaderStart proposes the first entry of a leadership, which also raises the shard to fsm.BaseLevel. The applied state may be
+// behind the log, but repeating a raise is harmless.
 func (pr *proposer) proposeLeaderStart(r *replica, stampMS int64) {
-	start := &storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: r.lead.term, Store: pr.cfg.Store}}
+	commands := []*storagev1.Command{{LeaderStart: &storagev1.LeaderStart{Term: r.lead.term, Store: pr.cfg.Store}}}
+	level := cmp.Or(pr.cfg.Faults.FirstLevel, fsm.BaseLevel)
+	if meta := r.meta(); meta != nil && meta.Level < level {
+		commands = append(commands, &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}})
+	}
 	f := &inflightEntry{term: r.lead.term, leaderStart: true}
-	f.entry = &storagev1.Entry{Term: f.term, StampMs: stampMS, Commands: []*storagev1.Command{start}}
+	f.entry = &storagev1.Entry{Term: f.term, StampMs: stampMS, Commands: commands}
 	data, err := f.entry.MarshalVT()
 	if err != nil {
 		panic(err) // we built this message, so it always encodes

@@ -70,7 +70,7 @@ func undelete(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	// Loading can take long, so the address, the role and the cluster's level are checked first.
+	// Loading can take long, so the address and the role are checked first.
 	if _, err := c.Client.UndeleteJobs(ctx, &carillonv1.UndeleteJobsRequest{Tenant: c.Tenant, DryRun: true}); err != nil {
 		return err
 	}

@@ -15,6 +15,10 @@ const JobFeaturesLevel = 2
 // until the next release.
 const MaxLevel = 6
 
+// BaseLevel is the level of the last release, and the lowest at which a leader serves: its first entry raises the shard to it. The
+// lower levels remain only for old log entries and old rows.
+const BaseLevel = 5
+
 // SafeDefaultsLevel is the level from which the defaults of version 0.6.0 apply to new jobs, executions and requests.
 const SafeDefaultsLevel = 6
 

@@ -2,7 +2,6 @@ package access
 
 import (
 	"context"
-	"errors"
 )
 
 // Category groups the actions in the audit log. Its values are those of carillon.v1.AuditCategory.
@@ -34,9 +33,6 @@ type Action struct {
 	Detail    string
 	RequestID string
 }
-
-// ErrAuditNotReady means that the audit log does not exist yet, because some node still runs a release without it.
-var ErrAuditNotReady = errors.New("the audit log starts once every node has been upgraded")
 
 // AuditLog records actions durably on a majority of nodes. It is safe for concurrent use. It truncates text that is too long.
 type AuditLog interface {

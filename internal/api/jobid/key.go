@@ -5,9 +5,6 @@ import "strings"
 // keyPrefix marks an ordered key: an idempotency key that contains the id of its job.
 const keyPrefix = "carillon-job-id."
 
-// KeyLevel is the state machine level at which every node of a cluster knows ordered keys.
-const KeyLevel = 3
-
 // KeyInID is the stored key hash of a job whose id was derived from its idempotency key.
 const KeyInID = 1
 

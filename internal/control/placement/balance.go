@@ -37,9 +37,6 @@ func BalanceLeaders(v control.View) []Transfer {
 	return b.transfers
 }
 
-// packLevel is the lowest level of a binary that can pack leaders. An older controller would spread them again.
-const packLevel = 3
-
 // PackLeaders is like BalanceLeaders, but moves all leaderships to the store that has the most, so that clients can go there and
 // nothing is forwarded. It does so only while every home store holds every shard, and thus applies every entry anyway. Otherwise it
 // returns the plan of BalanceLeaders.
@@ -47,7 +44,7 @@ func PackLeaders(v control.View) []Transfer {
 	stores := slices.DeleteFunc(slices.Clone(v.Stores), func(s control.StoreView) bool {
 		return s.State == control.StoreGone || !v.Regions.IsHome(s.Locality)
 	})
-	if len(stores) > control.MaxReplicas || slices.ContainsFunc(stores, func(s control.StoreView) bool { return s.Level < packLevel }) {
+	if len(stores) > control.MaxReplicas {
 		return BalanceLeaders(v)
 	}
 	b, busiest := newBalancer(v), ""

@@ -359,16 +359,11 @@ func TestPackLeaders(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			v := viewFrom(c.stores, c.shards)
-			for i := range v.Stores {
-				v.Stores[i].Level = packLevel
-			}
 			var got []string
 			for _, x := range PackLeaders(v) {
 				got = append(got, fmt.Sprintf("%d:%s>%s", x.Shard, x.From, x.To))
 			}
 			equal(t, strings.Join(got, " "), c.transfers)
-			v.Stores[0].Level--
-			equal(t, PackLeaders(v), BalanceLeaders(v))
 		})
 	}
 }

@@ -118,9 +118,6 @@ func TestASwitchoverMovesAFewShardsAtATime(t *testing.T) {
 
 func TestLeadersArePackedAtHome(t *testing.T) {
 	v := regionView(atHome, "a b c x y z", "Abc/X Abc/Y aBc/Z")
-	for i := range v.Stores {
-		v.Stores[i].Level = packLevel
-	}
 	equal(t, PackLeaders(v), []Transfer{{3, "b", "a"}})
 }
 

@@ -60,8 +60,7 @@ func GroupDeadLetters(ctx context.Context, s shard.Source, f fsm.ExecutionFilter
 			maxRows, maxBytes = math.MaxInt, math.MaxInt
 		}
 		return total, shard.Fold(ctx, ids, g.concurrency(), shard.Reading(s, g.Stale, func(_ uint32, r fsm.Reader) (*deadTally, error) {
-			// Below this level, a requeue or a purge accepts only the ids of groups by pattern.
-			tally := newDeadTally(g.ByLocation && fsm.ReadMeta(r).Level >= fsm.SelectionLevel)
+			tally := newDeadTally(g.ByLocation)
 			tally.tenants = fsm.TenantsWithDead(r, maxDeadTenants)
 			r = interruptibleReader{r, ctx.Err}
 			count := func(e *storagev1.Execution) {

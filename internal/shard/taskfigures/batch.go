@@ -52,7 +52,7 @@ type Batch struct {
 // by the previous leader, it returns the rest of that one.
 func ReadBatch(r fsm.Reader) *Batch {
 	meta := fsm.ReadMeta(r)
-	if meta.Level < fsm.FiguresLevel || meta.FiguresOffset >= meta.EventOffset {
+	if meta.FiguresOffset >= meta.EventOffset {
 		return nil
 	}
 	c := newCounter(r, meta, "")

@@ -20,7 +20,7 @@ func newShardOnDisk(b *testing.B) *testShard {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = engine.Close() })
-	return newShardOn(b, engine, fsm.FiguresLevel)
+	return newShardOn(b, engine, fsm.BaseLevel)
 }
 
 // BenchmarkCounting measures what a leader spends on each run: reading its three events, and preparing the rows.

@@ -31,7 +31,7 @@ type testShard struct {
 	jobs    int
 }
 
-func newShard(t testing.TB) *testShard { return newShardOn(t, store.OpenMemory(), fsm.FiguresLevel) }
+func newShard(t testing.TB) *testShard { return newShardOn(t, store.OpenMemory(), fsm.BaseLevel) }
 
 func newShardOn(t testing.TB, engine store.Engine, level uint32) *testShard {
 	s := &testShard{LiveMap: shard.NewLiveMap(shard.EvenMap(1, 1)), t: t, engine: engine, nowMS: 1_800_000_000_000}

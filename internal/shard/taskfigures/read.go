@@ -81,7 +81,7 @@ func read(ctx context.Context, source shard.Source, q *Query, task string) (*col
 
 func (c *collector) readShard(r fsm.Reader, shards int) {
 	meta := fsm.ReadMeta(r)
-	if meta.Level < fsm.FiguresLevel {
+	if !fsm.RecordsFigures(meta) {
 		c.noteGap(carillonv1.TaskGapReason_TASK_GAP_REASON_NOT_RECORDED, 0, c.nowMS)
 		return
 	}

@@ -50,7 +50,7 @@ func TestARescueSplitsAParentThatIsFarBehind(t *testing.T) {
 	for name, parent := range map[string]*storagev1.Meta{
 		"before its first leader": {Level: 1},
 		"in an earlier attempt": {
-			Level: fsm.SplitLevel, LeaderTerm: 1, Split: &storagev1.Split{Parent: 1, Heir: 3, Other: 4, Pivot: 1024, MapVersion: 2},
+			Level: fsm.BaseLevel, LeaderTerm: 1, Split: &storagev1.Split{Parent: 1, Heir: 3, Other: 4, Pivot: 1024, MapVersion: 2},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestARescueSplitsAParentThatIsFarBehind(t *testing.T) {
 }
 
 func TestARescueReportsTheChildrenOfAQuarantinedParentAsLostBeforeItBegins(t *testing.T) {
-	path := behindASplit(t, &storagev1.Meta{Level: fsm.SplitLevel, LeaderTerm: 1, Quarantine: &storagev1.Quarantine{}}, func(store.Engine) {})
+	path := behindASplit(t, &storagev1.Meta{Level: fsm.BaseLevel, LeaderTerm: 1, Quarantine: &storagev1.Quarantine{}}, func(store.Engine) {})
 	wantRefused(t, path, "no usable replica of shards 5, 6; pass --accept-lost-shards")
 	rescuedHeir(t, path, true)
 }
@@ -71,7 +71,7 @@ func TestARescueReportsTheChildrenOfAQuarantinedParentAsLostBeforeItBegins(t *te
 func TestARescueReportsARemovedChildAsLostBeforeItBegins(t *testing.T) {
 	const fork = 40
 	sealed := &storagev1.Meta{
-		Level: fsm.SplitLevel, LeaderTerm: 1, EventOffset: fork, EventTrimmed: fork,
+		Level: fsm.BaseLevel, LeaderTerm: 1, EventOffset: fork, EventTrimmed: fork,
 		Split: split.Message(missedSplit), Seal: &storagev1.Seal{Index: 10, Term: 1},
 	}
 	path := behindASplit(t, sealed, func(engine store.Engine) {

@@ -8,7 +8,6 @@ package audit
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -49,8 +48,6 @@ type Config struct {
 	Shards Shards
 	// HasLeader reports whether this node knows of a leader of the shard.
 	HasLeader func(shard uint32) bool
-	// Forming reports whether the shards of a new cluster are about to reach the level that the log needs.
-	Forming func() bool
 	// Isolated reports whether this node is cut off from every shard's leader. It may be nil.
 	Isolated func() bool
 	// Now returns the node's clock in milliseconds since 1970.
@@ -158,7 +155,7 @@ func (l *Log) store(ctx context.Context, rec *storagev1.AuditRecord) (err error)
 			}
 		}
 	}
-	if err != nil && !errors.Is(err, access.ErrAuditNotReady) {
+	if err != nil {
 		l.refused.Add(1)
 	}
 	return err
@@ -218,18 +215,13 @@ func (l *Log) writeBatch(ctx context.Context) (retry <-chan time.Time) {
 	for i, e := range batch {
 		records[i] = e.record
 	}
-	forming := l.cfg.Forming() // before the write, because the level may be reached during it
 	err := l.writer.write(ctx, records)
-	switch {
-	case err == nil:
+	if err == nil {
 		l.written.Add(uint64(len(batch)))
 		l.queue.complete(len(batch))
 		return nil
-	case errors.Is(err, access.ErrAuditNotReady) && !forming:
-		l.queue.failWaiting(err)
-	default:
-		l.cfg.Logger.Debug("audit records not stored yet", "records", len(batch), "error", err)
 	}
+	l.cfg.Logger.Debug("audit records not stored yet", "records", len(batch), "error", err)
 	if l.queue.hasWaiting() {
 		return time.After(retryWaiting)
 	}

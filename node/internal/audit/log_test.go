@@ -12,7 +12,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -23,9 +22,9 @@ func action(name string) access.Action {
 }
 
 // withLog runs a test in virtual time, with a log on a cluster at the given level.
-func withLog(t *testing.T, level uint32, test func(*testing.T, *cluster, *Log)) {
+func withLog(t *testing.T, test func(*testing.T, *cluster, *Log)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, level)
+		c := newCluster(t)
 		log, _ := c.start("")
 		test(t, c, log)
 	})
@@ -41,7 +40,7 @@ func begin(t *testing.T, log *Log, name string) (finish func(string)) {
 }
 
 func TestTheOutcomeCompletesTheIntent(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		finish := begin(t, log, "Purge")
 		c.expect("Purge=")
 		finish("ok")
@@ -51,7 +50,7 @@ func TestTheOutcomeCompletesTheIntent(t *testing.T) {
 
 func TestOneWorkingShardIsEnough(t *testing.T) {
 	for working := uint32(1); working <= 4; working++ {
-		withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+		withLog(t, func(t *testing.T, c *cluster, log *Log) {
 			c.setDown(true, working%4+1)
 			c.change(func(s *testShard) { s.hangs = true }, (working+1)%4+1, (working+2)%4+1)
 			begin(t, log, "RemoveNode")("ok")
@@ -65,7 +64,7 @@ func TestOneWorkingShardIsEnough(t *testing.T) {
 }
 
 func TestTheOutcomeSurvivesTheLossOfTheIntentsShard(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		finish := begin(t, log, "Purge")
 		first := c.last
 		c.setDown(true, first)
@@ -78,7 +77,7 @@ func TestTheOutcomeSurvivesTheLossOfTheIntentsShard(t *testing.T) {
 }
 
 func TestWithoutAnyShardActionsAreRefusedAndOutcomesWait(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		finish := begin(t, log, "Before")
 		c.setDown(true)
 		finish("ok")
@@ -99,41 +98,15 @@ func TestWithoutAnyShardActionsAreRefusedAndOutcomesWait(t *testing.T) {
 }
 
 func TestAnActionWaitsForAnElection(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		c.setDown(true)
 		time.AfterFunc(2*time.Second, func() { c.setDown(false, 3) })
 		begin(t, log, "Drain")("ok")
 	})
 }
 
-func TestOnlyShardsAtLevel2AreWritten(t *testing.T) {
-	withLog(t, 1, func(t *testing.T, c *cluster, log *Log) {
-		began := time.Now()
-		if _, err := log.Begin(t.Context(), action("Early")); !errors.Is(err, access.ErrAuditNotReady) || time.Since(began) > 0 {
-			t.Errorf("Begin returns %v after %v of virtual time", err, time.Since(began))
-		}
-		c.raise(2, 3)
-		begin(t, log, "Later")("ok")
-		c.expect("Later=ok")
-		// Once the log exists, an action never goes unrecorded.
-		c.setDown(true, 3)
-		if err := log.Record(t.Context(), action("Read"), "ok"); !errors.Is(err, errNotStored) {
-			t.Errorf("Record returns %v", err)
-		}
-	})
-}
-
-func TestTheFirstActionOfANewClusterWaitsForTheLevel(t *testing.T) {
-	withLog(t, 1, func(t *testing.T, c *cluster, log *Log) {
-		c.forming.Store(true)
-		time.AfterFunc(time.Second, func() { c.raise(2); c.forming.Store(false) })
-		begin(t, log, "CreateToken")("ok")
-		c.expect("CreateToken=ok")
-	})
-}
-
 func TestConcurrentRecordsShareLogEntries(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		var calls sync.WaitGroup
 		for range 600 {
 			calls.Go(func() {
@@ -165,7 +138,7 @@ func TestTheQueueReservesSpaceForOutcomes(t *testing.T) {
 }
 
 func TestLongAndInvalidTextIsRepaired(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		long, fits := "\xff"+strings.Repeat("é", 5000), strings.Repeat("x", maxLongBytes)
 		a := access.Action{Caller: access.Caller{Identity: long, Address: long}, Name: long, Target: fits, Detail: fits + "x", RequestID: long}
 		if err := log.Record(t.Context(), a, long); err != nil {
@@ -185,7 +158,7 @@ func TestLongAndInvalidTextIsRepaired(t *testing.T) {
 }
 
 func TestAFloodOfDenialsAddsElevenRecordsPerMinute(t *testing.T) {
-	withLog(t, fsm.MaxLevel, func(t *testing.T, c *cluster, log *Log) {
+	withLog(t, func(t *testing.T, c *cluster, log *Log) {
 		const minutes, perSecond = 3, 100
 		for i := range minutes * 60 * perSecond {
 			a := action("GetJob")
@@ -208,7 +181,7 @@ func TestAFloodOfDenialsAddsElevenRecordsPerMinute(t *testing.T) {
 func TestUnwrittenRecordsSurviveAStop(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, fsm.MaxLevel)
+		c := newCluster(t)
 		log, stop := c.start(dir)
 		finish := begin(t, log, "Drain")
 		c.setDown(true)
@@ -232,7 +205,7 @@ func TestUnwrittenRecordsSurviveAStop(t *testing.T) {
 func TestTheOutcomeOfACallThatOutlastsTheLogIsKept(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, fsm.MaxLevel)
+		c := newCluster(t)
 		log, stop := c.start(dir)
 		finish := begin(t, log, "Drain")
 		stop()
@@ -254,7 +227,7 @@ func TestALeftRecordIsImportedOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := newCluster(t, 1)
+		c := newCluster(t)
 		run := func(wantFiles int) {
 			t.Helper()
 			_, stop := c.start(dir)
@@ -264,8 +237,9 @@ func TestALeftRecordIsImportedOnce(t *testing.T) {
 				t.Errorf("the directory has %v, want %d files", left, wantFiles)
 			}
 		}
-		run(1) // there is no log yet
-		c.raise(2)
+		c.setDown(true)
+		run(1)
+		c.setDown(false)
 		run(0)
 		// The file is back as after a crash before its removal, and then it is damaged.
 		for wantFiles, content := range [][]byte{content, content[:len(content)-1]} {
@@ -280,7 +254,7 @@ func TestALeftRecordIsImportedOnce(t *testing.T) {
 
 func TestPagesMergeTheShardsNewestFirst(t *testing.T) {
 	const total = 3 * maxScannedRows
-	c, ids := newCluster(t, fsm.MaxLevel), newIDSource()
+	c, ids := newCluster(t), newIDSource()
 	for i := range total {
 		a := action("Put")
 		a.Caller.Identity, a.Target, a.Category = fmt.Sprint("token:", i%1000), fmt.Sprint("job/", i), access.Category(i%2+1)
@@ -318,7 +292,7 @@ func TestPagesMergeTheShardsNewestFirst(t *testing.T) {
 
 func TestAnIsolatedNodeRefusesActionsAtOnceButSavesAFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, dir, began := newCluster(t, fsm.MaxLevel), t.TempDir(), time.Now()
+		c, dir, began := newCluster(t), t.TempDir(), time.Now()
 		isolated := New(Config{Shards: c, Isolated: func() bool { return true }, Now: func() int64 { return time.Now().UnixMilli() }, Dir: dir})
 		if _, err := isolated.Begin(t.Context(), action("Purge")); !errors.Is(err, errNotStored) {
 			t.Errorf("Begin returns %v", err)

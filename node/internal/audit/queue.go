@@ -102,18 +102,6 @@ func (q *queue) hasWaiting() bool {
 	return slices.ContainsFunc(q.entries, (*entry).hasWaiter)
 }
 
-// failWaiting removes the entries that calls are waiting for, and gives them err.
-func (q *queue) failWaiting(err error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, e := range q.entries {
-		if e.hasWaiter() {
-			e.result <- err
-		}
-	}
-	q.entries = slices.DeleteFunc(q.entries, (*entry).hasWaiter)
-}
-
 // close fails all entries, and returns the records that must still be stored.
 func (q *queue) close() (unwritten []*storagev1.AuditRecord) {
 	q.mu.Lock()

@@ -30,7 +30,7 @@ func (s sealableShard) View(_ context.Context, id uint32, _ bool, fn func(fsm.Re
 }
 
 func TestAListOfRecordsContinuesAfterASplit(t *testing.T) {
-	s := sealableShard{shard.NewLiveMap(shard.EvenMap(1, 1)), newCluster(t, fsm.SplitLevel).shards[1]}
+	s := sealableShard{shard.NewLiveMap(shard.EvenMap(1, 1)), newCluster(t).shards[1]}
 	apply := func(cmd *storagev1.Command) {
 		if refusal := s.parent.apply(cmd).Refusal; refusal != nil {
 			t.Fatal(refusal.Message)

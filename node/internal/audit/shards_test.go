@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,8 +45,7 @@ type testShard struct {
 
 // cluster is four shards with real state machines. A write takes a millisecond.
 type cluster struct {
-	t       *testing.T
-	forming atomic.Bool
+	t *testing.T
 
 	mu      sync.Mutex
 	shards  map[uint32]*testShard
@@ -55,15 +53,15 @@ type cluster struct {
 	last    uint32
 }
 
-func newCluster(t *testing.T, level uint32) *cluster {
+func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, shards: map[uint32]*testShard{}}
 	for id := range uint32(4) {
 		s := &testShard{rows: rows{}}
 		s.machine = fsm.Open(id+1, s.rows)
 		s.apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
+		s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.MaxLevel}})
 		c.shards[id+1] = s
 	}
-	c.raise(level)
 	return c
 }
 
@@ -81,10 +79,6 @@ func (c *cluster) change(fn func(*testShard), ids ...uint32) {
 			fn(s)
 		}
 	}
-}
-
-func (c *cluster) raise(level uint32, ids ...uint32) {
-	c.change(func(s *testShard) { s.apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}) }, ids...)
 }
 
 func (c *cluster) setDown(down bool, ids ...uint32) {
@@ -106,9 +100,6 @@ func (c *cluster) Do(ctx context.Context, id uint32, cmd *storagev1.Command) (re
 	time.Sleep(time.Millisecond)
 	hangs := false
 	c.change(func(s *testShard) {
-		if s.machine.Meta().Level < fsm.AuditLevel {
-			c.t.Errorf("shard %d is at level 1 and was sent an audit record", id)
-		}
 		if hangs = s.hangs; !hangs {
 			res, c.entries, c.last = s.apply(cmd), c.entries+1, id
 		}
@@ -134,7 +125,7 @@ func (c *cluster) View(_ context.Context, id uint32, stale bool, fn func(fsm.Rea
 // start runs a log until stop is called or the test ends.
 func (c *cluster) start(dir string) (log *Log, stop func()) {
 	log = New(Config{
-		Shards: c, HasLeader: c.hasLeader, Forming: c.forming.Load, Now: func() int64 { return time.Now().UnixMilli() },
+		Shards: c, HasLeader: c.hasLeader, Now: func() int64 { return time.Now().UnixMilli() },
 		Node: "n1", Dir: dir, Logger: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(context.Background())

@@ -3,7 +3,6 @@ package audit
 import (
 	"testing"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -17,14 +16,14 @@ func (c *growingCluster) Shards() []uint32 { return c.cluster.Shards()[:c.count]
 
 func TestNodesThatStartedWithOneShardSpreadTheirRecordsOverLaterOnes(t *testing.T) {
 	for range 64 { // each node chooses at random
-		c := &growingCluster{newCluster(t, fsm.SplitLevel), 1}
+		c := &growingCluster{newCluster(t), 1}
 		w := newWriter(c, func(uint32) bool { return true })
 		for ; c.count <= 2; c.count++ {
 			if err := w.write(t.Context(), []*storagev1.AuditRecord{{Id: make([]byte, 16), AtMs: 1, ExpiresMs: 1 << 45}}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, isUsed := w.atLevel.Load(uint32(2)); isUsed {
+		if c.last == 2 {
 			return
 		}
 	}

@@ -17,7 +17,7 @@ func storeWith(t *testing.T, m *shard.Map, metas map[uint32]*storagev1.Meta) sto
 	engine := store.OpenMemory()
 	ok(t, hosted.SaveMap(engine, m))
 	for id, meta := range metas {
-		meta.Level, meta.LeaderTerm, meta.ClockMs, meta.Fencing = fsm.SplitLevel, 1, 1000, 70
+		meta.Level, meta.LeaderTerm, meta.ClockMs, meta.Fencing = fsm.BaseLevel, 1, 1000, 70
 		row, err := meta.MarshalVT()
 		ok(t, err)
 		b := engine.NewBatch()

@@ -6,8 +6,8 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// foundingKey exists from just before a store creates the first replicas of a new cluster until they have been raised to their
-// first level, or that has timed out. Without it, a node that restarts in between could not tell the new cluster from one that
+// foundingKey exists from just before a store creates the first replicas of a new cluster until they have been raised to the
+// newest level, or that has timed out. Without it, a node that restarts in between could not tell the new cluster from one that
 // is being upgraded.
 var foundingKey = store.AppendKey(nil, 0, []byte{'F'})
 

@@ -60,7 +60,7 @@ func (f *Figures) countShard(ctx context.Context, id uint32) error {
 		meta = fsm.ReadMeta(r)
 		return nil
 	})
-	if err != nil || meta.Level < fsm.FiguresLevel || meta.Quarantine != nil || meta.Seal != nil {
+	if err != nil || meta.Quarantine != nil || meta.Seal != nil {
 		return err
 	}
 	for counted := meta.FiguresOffset; counted < meta.EventOffset; {

@@ -70,9 +70,6 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 			return backend.TaskProgress{}, settingsError(&control.VersionError{Kind: control.Tenant, Name: name, Expected: backend.AnyVersion})
 		}
 	}
-	if err := ts.checkDeletable(ctx); err != nil {
-		return backend.TaskProgress{}, err
-	}
 	// Every shard must reject the tenant's new jobs before the existing ones are removed, so a lagging shard is an error here.
 	deleting, err := ts.Settings.put(ctx, control.Setting{
 		Tenant: &storagev1.TenantSettings{Name: name, Deleting: true},
@@ -85,26 +82,10 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 
 // tenantHasJobs reports whether any shard has a job of the tenant.
 func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (bool, error) {
-	return ts.anyShard(ctx, func(r fsm.Reader) bool {
+	read := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) {
 		jobs, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: name}, nil, 1, tenantScanRows)
-		return len(jobs) > 0
+		return len(jobs) > 0, nil
 	})
-}
-
-// checkDeletable returns an error if a shard is in quarantine at a level where it would refuse the task that deletes a tenant.
-func (ts *Tenants) checkDeletable(ctx context.Context) error {
-	refuses, err := ts.anyShard(ctx, func(r fsm.Reader) bool {
-		return !fsm.MayRunTask(fsm.ReadMeta(r), storagev1.TaskKind_TASK_KIND_DELETE_TENANT)
-	})
-	if refuses {
-		return &shard.Refused{Refusal: fsm.QuarantineRefusal()}
-	}
-	return err
-}
-
-// anyShard reports whether match is true of the rows of any shard.
-func (ts *Tenants) anyShard(ctx context.Context, match func(fsm.Reader) bool) (bool, error) {
-	read := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) { return match(r), nil })
 	found, err := shard.WithMap(ts.Settings.shards, func(m *shard.Map) ([]bool, error) {
 		return shard.Gather(ctx, m.Shards(), shard.Concurrency, read)
 	})
@@ -113,9 +94,6 @@ func (ts *Tenants) anyShard(ctx context.Context, match func(fsm.Reader) bool) (b
 
 // finishDeletion removes a tenant's jobs and then its settings. version is that of the settings that began the deletion.
 func (ts *Tenants) finishDeletion(ctx context.Context, name string, version uint64) (backend.TaskProgress, error) {
-	if err := ts.checkDeletable(ctx); err != nil {
-		return backend.TaskProgress{}, err
-	}
 	id := fmt.Sprintf("delete-tenant/%s/%d", name, version)
 	progress, err := ts.Tasks.RunTask(ctx, &storagev1.StartTask{
 		Id: id, Kind: storagev1.TaskKind_TASK_KIND_DELETE_TENANT, Filter: &storagev1.Filter{Tenant: name},

@@ -18,8 +18,6 @@ const (
 	tombstoneRetention = 30 * 24 * time.Hour
 	// tombstoneInterval is the time between two collections, and the longest that one may take.
 	tombstoneInterval = 10 * time.Minute
-	// forgetLevel is the state machine level that has the command ForgetSettings.
-	forgetLevel = 4
 )
 
 // Tombstones removes deleted settings from the shards and then from the control plane, as ADR 0059 describes. The leader of the first
@@ -100,8 +98,7 @@ func (ts *Tombstones) everyShard(ctx context.Context, shards []uint32, match fun
 
 // mayForget reports whether a shard can remove tombstones now. A restore can leave a task that needs its tenant's tombstone.
 func mayForget(r fsm.Reader) bool {
-	meta := fsm.ReadMeta(r)
-	return meta.GetLevel() >= forgetLevel && meta.GetQuarantine() == nil && !slices.ContainsFunc(fsm.Tasks(r), func(t *storagev1.Task) bool {
+	return !fsm.InQuarantine(r) && !slices.ContainsFunc(fsm.Tasks(r), func(t *storagev1.Task) bool {
 		return t.Kind == storagev1.TaskKind_TASK_KIND_DELETE_TENANT && !t.Finished && fsm.ReadTenant(r, t.Filter.GetTenant()).GetDeleted()
 	})
 }

@@ -47,11 +47,9 @@ func TestATombstoneStaysUntilEveryShardIsReady(t *testing.T) {
 	must(plane.PutSetting(ctx, control.Setting{Queue: tombstone}, 1))
 	set(fsm.QueueKey("q"), tombstone)
 
-	set(fsm.MetaKey(), &storagev1.Meta{Level: forgetLevel - 1})
-	expectKept("at a released level", true)
-	set(fsm.MetaKey(), &storagev1.Meta{Level: forgetLevel, Quarantine: &storagev1.Quarantine{RestoredMs: 1}})
+	set(fsm.MetaKey(), &storagev1.Meta{Level: fsm.BaseLevel, Quarantine: &storagev1.Quarantine{RestoredMs: 1}})
 	expectKept("in quarantine", true)
-	set(fsm.MetaKey(), &storagev1.Meta{Level: forgetLevel})
+	set(fsm.MetaKey(), &storagev1.Meta{Level: fsm.BaseLevel})
 	must(plane.PutSetting(ctx, control.Setting{Queue: live}, 0))
 	expectKept("while the shard lacks a live setting", true)
 	set(fsm.QueueKey("live"), live)

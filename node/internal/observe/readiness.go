@@ -16,7 +16,7 @@ type Readiness struct {
 	Local     *hosted.Shards
 	Leaders   *cluster.Leaders
 	Admission *admission.Controller
-	// Forming reports whether the shards of a new cluster are still being raised to their first level.
+	// Forming reports whether the shards of a new cluster are still being raised to the newest level.
 	Forming func() bool
 	// ReachesLeader reports whether this node can pass calls to a shard's leader.
 	ReachesLeader func(shard uint32) bool

@@ -11,15 +11,11 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// ClusterSettingsLevel is the state machine level from which backups have cluster settings. Earlier releases refuse them, and a cluster
-// can be rolled back to those until its level has risen.
-const ClusterSettingsLevel = 4
-
 // These records remember what the nodes' flags protect. Their keys and JSON values are part of the stored format.
 const (
 	// archivingRecord says where the cluster is meant to archive. Unlike control.ArchiveRecord, it grants no right to continue an archive.
 	archivingRecord = "archiving"
-	// encryptionRecord exists in every cluster that has reached ClusterSettingsLevel, and in no other.
+	// encryptionRecord is written at every start. Only the records of versions before 0.4.0 lack it.
 	encryptionRecord = backup.EncryptionRecord
 )
 
@@ -29,7 +25,7 @@ type archiving struct {
 
 // ClusterSettings are the protections of a cluster.
 type ClusterSettings struct {
-	// AreKnown is false for records from before ClusterSettingsLevel.
+	// AreKnown is false for records from before version 0.4.0.
 	AreKnown bool
 	// Regions has only the names and the epoch.
 	Regions control.Regions
@@ -84,8 +80,7 @@ func get[T any](ctx context.Context, p control.RecordReader, key string) (value 
 	return value, r.Revision, nil
 }
 
-// NoteEncryption records whether a node's data directory is encrypted. The cluster must have reached ClusterSettingsLevel,
-// or be forming at it.
+// NoteEncryption records whether a node's data directory is encrypted.
 func NoteEncryption(ctx context.Context, p control.RecordPlane, isEncrypted bool) error {
 	return update(ctx, p, encryptionRecord, func(e *backup.Encryption) { e.AtRest = e.AtRest || isEncrypted })
 }

@@ -84,7 +84,7 @@ func sealAt(rows fsm.State, s shard.Split, index uint64) {
 	if machine.Meta().LeaderTerm == 0 {
 		apply(&storagev1.Command{LeaderStart: &storagev1.LeaderStart{Term: 1}})
 	}
-	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.SplitLevel}})
+	apply(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.BaseLevel}})
 	if running := machine.Meta().Split; running != nil && running.Heir < s.Heir {
 		apply(&storagev1.Command{CancelSplit: &storagev1.CancelSplit{Split: running}})
 	}
@@ -118,7 +118,7 @@ func Recreate(engine store.Engine, m *shard.Map, id uint32, replicaID uint64, la
 		return replica.BeginAnew(engine, id, replicaID, func(store.Batch) {})
 	}
 	row, err := (&storagev1.Meta{
-		Level: fsm.SplitLevel, Birth: split.Message(birth), EventLog: m.LogOf(id),
+		Birth: split.Message(birth), EventLog: m.LogOf(id),
 		EventOffset: last.Offset, EventTrimmed: last.Offset, EventTrimmedMs: last.ClockMS,
 	}).MarshalVT()
 	if err != nil {

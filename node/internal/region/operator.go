@@ -19,9 +19,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 )
 
-// regionsLevel is the lowest state machine level of a binary that supports regions.
-const regionsLevel = 3
-
 // Plane is the part of the control plane that an Operator uses.
 type Plane interface {
 	control.RecordPlane
@@ -142,9 +139,6 @@ func withRegions(v control.View, members []control.Member, home, standby string,
 
 // checkNodes returns a refusal unless every node can take part in a cluster with regions.
 func checkNodes(v control.View) error {
-	if old := nodesWhere(v, func(s control.StoreView) bool { return s.Level < regionsLevel }); len(old) > 0 {
-		return precondition("these nodes run a release without regions: %s; upgrade or remove them first", alarm.Join(old))
-	}
 	if unlocated := nodesWhere(v, func(s control.StoreView) bool { return s.Locality.Region == "" }); len(unlocated) > 0 {
 		return precondition("these nodes have no region: %s; restart them with --locality region=NAME, or remove them", alarm.Join(unlocated))
 	}

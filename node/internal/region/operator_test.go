@@ -30,7 +30,7 @@ func newCluster(regions ...string) *cluster {
 	for i, region := range regions {
 		name := fmt.Sprint("n", i+1)
 		c.view.Stores = append(c.view.Stores, control.StoreView{StoreRecord: control.StoreRecord{
-			UUID: name, Name: name, State: control.StoreUp, Live: true, Level: regionsLevel, Locality: control.Locality{Region: region},
+			UUID: name, Name: name, State: control.StoreUp, Live: true, Locality: control.Locality{Region: region},
 		}})
 		if i < control.MaxReplicas {
 			c.view.Wanted[0].Replicas = append(c.view.Wanted[0].Replicas, control.Replica{Store: name})
@@ -123,7 +123,6 @@ func TestARefusalSaysWhyAndChangesNothing(t *testing.T) {
 		{"", nothing, "set eu " + strings.Repeat("u", 64), "1 to 63 letters"},
 		{"", nothing, "switchover \x1b[2J", `"\x1b[2J" must have`},
 		{"", nothing, "set ue us", "outside region ue, which needs 3 running nodes to take them and has 0"},
-		{"", func(c *cluster) { c.view.Stores[4].Level-- }, "set eu us", "a release without regions: n5"},
 		{"", func(c *cluster) { c.view.Stores[1].Locality = control.Locality{Zone: "a"} }, "set eu us", "no region: n2"},
 		{"", nothing, "switchover us", "the cluster has no regions"},
 		{"set eu us", nothing, "set us eu", "the home is eu"},

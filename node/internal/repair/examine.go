@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/control/placement"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
@@ -70,15 +69,6 @@ func (r *Repairer) diagnose(ctx context.Context, e *examination) {
 		return
 	}
 	e.diagnosis = d
-	// A rebuild needs no level, and the shard is examined again after it.
-	if d.Level < fsm.JobFeaturesLevel && e.rebuild == nil && (len(d.Rows) > 0 || d.Recount != nil || canDiscard(d)) {
-		e.obstruct("repairing rows needs state machine level %d, which the cluster reaches once every node is upgraded and "+
-			"--raise-level-after has passed", fsm.JobFeaturesLevel)
-	}
-}
-
-func canDiscard(d *storagev1.Diagnosis) bool {
-	return slices.ContainsFunc(d.Losses, func(l *storagev1.Loss) bool { return l.Remedy == storagev1.Remedy_REMEDY_DISCARD_ROW })
 }
 
 func (e *examination) obstruct(format string, args ...any) {

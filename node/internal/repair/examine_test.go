@@ -150,16 +150,6 @@ func TestARebuildIsHealthyOnlyOnceTheNewReplicaHasBeenVerified(t *testing.T) {
 	}
 }
 
-func TestRowsAreNotRepairedAtLevel1(t *testing.T) {
-	c := &scriptedCluster{view: threeNodes(), reports: []backend.ShardVerification{
-		reportOf(backend.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1)),
-	}}
-	result := c.apply(t, &storagev1.Diagnosis{Level: 1, Recount: &storagev1.Recount{}})
-	if len(result.Applied) > 0 || len(result.Obstacles) != 1 || !strings.Contains(result.Obstacles[0], "needs state machine level 2") {
-		t.Errorf("result: %v", result)
-	}
-}
-
 func TestAJobInTheWrongShardIsListedForAPerson(t *testing.T) {
 	report := reportOf(backend.VerifyWrong, verified("n1", 1, 1), verified("n2", 1, 1), verified("n3", 1, 1))
 	report.Replicas[0].Violations = []fsm.Violation{{Rule: fsm.RuleSlot, Key: fsm.JobKey("t", "stray")}}

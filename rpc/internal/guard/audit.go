@@ -76,21 +76,15 @@ func (c *Caller) recordEffect(ctx context.Context, effect access.Action) error {
 }
 
 // auditFailure decides what an error of the audit log means for the call. Under enforce, and for changes of access, a call that
-// cannot be recorded is refused. Other calls proceed, as they did before there was an audit log.
+// cannot be recorded is refused. Other calls proceed.
 func (c *Caller) auditFailure(category access.Category, err error) error {
-	notReady := errors.Is(err, access.ErrAuditNotReady)
 	switch {
 	case err == nil:
 		return nil
 	case c.Mode != access.Enforce && category != access.CategoryAccess:
-		if !notReady {
-			c.guard.log.Warn("a call is missing from the audit log", slog.String("call", c.call.Name), slog.String("request_id", c.call.RequestID),
-				slog.Any("error", err))
-		}
+		c.guard.log.Warn("a call is missing from the audit log", slog.String("call", c.call.Name),
+			slog.String("request_id", c.call.RequestID), slog.Any("error", err))
 		return nil
-	case notReady && c.Mode != access.Enforce:
-		return connect.NewError(connect.CodeFailedPrecondition,
-			fmt.Errorf("changes of access must be audited, and %w and --raise-level-after has passed", err))
 	}
 	return &shard.Unavailable{Reason: "the call cannot be recorded in the audit log: " + err.Error(), RetryAfter: securityRetryAfter}
 }
@@ -191,7 +185,7 @@ func AuditRepairStep(ctx context.Context, step *carillonv1.RepairStep) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), repairAuditTimeout)
 	defer cancel()
-	if err := c.guard.audit.Record(ctx, action, access.OutcomeOK); err != nil && !errors.Is(err, access.ErrAuditNotReady) {
+	if err := c.guard.audit.Record(ctx, action, access.OutcomeOK); err != nil {
 		c.guard.log.Warn("a step of a repair is missing from the audit log", "step", action.Detail, "request_id", c.call.RequestID, "error", err)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // LevelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
 type LevelGate struct {
 	Shards shard.Source
-	// Forming reports whether the shards of a new cluster are still being raised to their first level.
+	// Forming reports whether the shards of a new cluster are still being raised to the newest level.
 	Forming func() bool
 	// reached is a level that every shard is known to have. A level is never lowered.
 	reached atomic.Uint32
@@ -96,11 +96,6 @@ func (g *LevelGate) ShardHasLevel(ctx context.Context, job fsm.JobRef, level uin
 	}
 	g.shardLevels.Store(id, has)
 	return has >= level, nil
-}
-
-// Require is RequireLevel for fsm.JobFeaturesLevel.
-func (g *LevelGate) Require(ctx context.Context, feature string) error {
-	return g.RequireLevel(ctx, fsm.JobFeaturesLevel, feature)
 }
 
 // RequireLevel returns failed_precondition, naming the feature, unless every shard has reached the level.

@@ -22,7 +22,7 @@ func (m *model) addDue(id string) (timers.Ref, *storagev1.Execution) {
 func TestACancelledPickFreesTheSlotOfItsKey(t *testing.T) {
 	m := newModel(t, 0)
 	limits := map[permits.Name]*storagev1.Limits{permits.Queue("q"): {KeyConcurrency: 2}}
-	m.ix.SetSettings(m.sh, Settings{level: fsm.TimerPickLevel, limits: permits.Read(m, limits)})
+	m.ix.SetSettings(m.sh, Settings{limits: permits.Read(m, limits)})
 	cancelled, _ := m.addDue("a")
 	fired, lease := m.addDue("b")
 	m.addDue("c")

@@ -58,9 +58,6 @@ func (lvl *Level) updateDue(due *timers.Flow) {
 	lvl.updateFlow(f)
 }
 
-// PicksTimers reports whether the shard's claims can name timers.
-func (sh *Shard) PicksTimers() bool { return sh.settings.level >= fsm.TimerPickLevel }
-
 // mayPause reports whether a pause could apply to a due job. Its timer must then fire, because that is how a recurring job comes under the
 // pause's catch-up policy.
 func (s *Settings) mayPause(f *timers.Flow, kind fsm.TimerKind) bool {

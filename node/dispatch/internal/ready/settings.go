@@ -13,8 +13,6 @@ import (
 // Settings holds a shard's stored settings for queues and tenants: pauses, limits, and the shares and weights that
 // differ from the default.
 type Settings struct {
-	// level is the shard's state machine level.
-	level                       uint32
 	pausedQueues, pausedTenants map[string]bool
 	// ruleTenants holds the tenants that have a pause rule. The empty name stands for all.
 	ruleTenants map[string]bool
@@ -23,10 +21,10 @@ type Settings struct {
 	limits      permits.Stored
 }
 
-// ReadSettings reads the settings of a shard whose state machine is at the given level.
-func ReadSettings(rows fsm.Reader, level uint32) (Settings, error) {
+// ReadSettings reads a shard's settings.
+func ReadSettings(rows fsm.Reader) (Settings, error) {
 	loaded := Settings{
-		level: level, pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, ruleTenants: map[string]bool{},
+		pausedQueues: map[string]bool{}, pausedTenants: map[string]bool{}, ruleTenants: map[string]bool{},
 		shares: map[string]fair.Shares{}, weights: map[string]uint32{},
 	}
 	limits := map[permits.Name]*storagev1.Limits{}

@@ -40,7 +40,7 @@ func (ix *Index) Admit(limit int, mustFire func(*Flow, fsm.TimerKind) bool) {
 		ix.arrived.remove(&ix.table, s)
 		t := ix.table.at(s)
 		f := ix.flows.byID[t.flow]
-		t.isOffered = f != nil && ix.Limits.Waiting > 0
+		t.isOffered = f != nil
 		if t.isOffered && t.canWait && ix.due.bytes < ix.Limits.Waiting*timerBytes && !mustFire(f, t.kind()) {
 			ix.addWaiting(f.queue, s)
 		} else {

@@ -27,8 +27,7 @@ type Limits struct {
 	HorizonMS int64
 	// Scheduled bounds the timers that have not been admitted, and Urgent those that must fire.
 	Scheduled, Urgent int
-	// Waiting bounds the due jobs that wait for a worker. One with a long key or a flow of its own counts as several. If it is 0, no job is
-	// offered to claims.
+	// Waiting bounds the due jobs that wait for a worker. One with a long key or a flow of its own counts as several.
 	Waiting int
 }
 

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -29,7 +28,6 @@ const filterTaskWait = 2 * time.Second
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
-	Level  *propose.LevelGate
 	Shards propose.Client
 	Tasks  backend.TaskRunner
 	Clock  backend.Clock
@@ -161,11 +159,6 @@ func (s *Service) runFilterTask(
 	v.Text("reason", reason, limits.MaxReasonBytes)
 	if err := v.Err(); err != nil {
 		return nil, err
-	}
-	if filter.Selection != nil {
-		if err := s.Level.RequireLevel(ctx, fsm.SelectionLevel, "selecting executions with where"); err != nil {
-			return nil, err
-		}
 	}
 	id := cmp.Or(req.GetRequestId(), ident.New())
 	start := &storagev1.StartTask{

@@ -84,24 +84,15 @@ func (s *Service) deadLetters(
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	if req.GetWhere() != nil {
-		if err := s.Level.RequireLevel(ctx, fsm.SelectionLevel, "selecting dead letters with where"); err != nil {
-			return nil, err
-		}
-	}
 	if group != nil {
-		if err := s.Level.Require(ctx, "selecting dead letters by group"); err != nil {
-			return nil, err
-		}
 		selected.DeadGroup = group.Id
 	}
-	if err := s.requireLevelForOrder(ctx, order); err != nil {
-		return nil, err
-	}
-	if sequence := req.GetSequence(); sequence != nil {
-		if err := s.Level.RequireLevel(ctx, fsm.OrderedRequeueLevel, "selecting dead letters by sequence key"); err != nil {
+	if len(order.KeepSteps) > 0 || order.Detach {
+		if err := s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "a requeue with keep_steps or detach"); err != nil {
 			return nil, err
 		}
+	}
+	if sequence := req.GetSequence(); sequence != nil {
 		selected.SequenceKey, selected.DeadGroup = sequence.Key, sequence.GroupId
 	}
 	id := req.GetRequestId()
@@ -162,18 +153,6 @@ func (s *Service) deadWhere(v *validate.Violations, req validate.DeadLetterSelec
 		return state == storagev1.ExecutionState_EXECUTION_STATE_DEAD && where.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP
 	})
 	return &storagev1.Filter{Tenant: where.Tenant, Queue: where.Queue, JobId: where.JobId, Selection: where}
-}
-
-func (s *Service) requireLevelForOrder(ctx context.Context, order *storagev1.DeadLetterOrder) error {
-	switch {
-	case len(order.KeepSteps) > 0 || order.Detach:
-		return s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "a requeue with keep_steps or detach")
-	case len(order.Forget) > 0:
-		return s.Level.RequireLevel(ctx, fsm.JournalLevel, "a requeue with forget")
-	case redefines(order):
-		return s.Level.RequireLevel(ctx, fsm.RedefineLevel, "a requeue with use_current_definition or repeat_steps")
-	}
-	return nil
 }
 
 func warnNotRequeued(ctx context.Context, count uint64, why string) {

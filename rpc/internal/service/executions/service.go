@@ -89,7 +89,7 @@ func (s *Service) CancelExecution(
 			return explainMissing(ctx, req.Id, err)
 		}
 		if req.SkipCleanup {
-			if err := s.checkSkipCleanup(ctx, found.Row); err != nil {
+			if err := checkSkipCleanup(found.Row); err != nil {
 				return err
 			}
 		}

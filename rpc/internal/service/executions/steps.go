@@ -14,12 +14,12 @@ import (
 )
 
 // checkSkipCleanup refuses to skip the cleanup of an execution that cannot have one.
-func (s *Service) checkSkipCleanup(ctx context.Context, e *storagev1.Execution) error {
+func checkSkipCleanup(e *storagev1.Execution) error {
 	if t := e.GetTemplate(); len(t.GetSteps()) == 0 && t.GetCleanupTimeoutMs() == 0 {
 		return apierror.InvalidField("skip_cleanup",
 			"is only for a workflow run or a job with a cleanup_timeout; for a cleanup step, use the id of its run")
 	}
-	return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "skip_cleanup")
+	return nil
 }
 
 func (s *Service) ListSteps(ctx context.Context, req *carillonv1.ListStepsRequest) (*carillonv1.ListStepsResponse, error) {

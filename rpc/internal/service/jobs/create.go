@@ -108,7 +108,7 @@ func (s *Service) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCrea
 	firsts := make([]int64, len(req.Items))
 	results := make([]carillonv1.BatchCreateJobsResult, len(req.Items))
 	res := &carillonv1.BatchCreateJobsResponse{Results: make([]*carillonv1.BatchCreateJobsResult, len(req.Items))}
-	res.AcceptsOrderedKeys = req.WithDetails && s.AcceptsOrderedKeys()
+	res.AcceptsOrderedKeys = req.WithDetails
 	var warnings itemWarnings
 	for i, item := range req.Items {
 		res.Results[i] = &results[i]
@@ -289,14 +289,6 @@ func (s *Service) createOf(
 	deadlineMS := v.Instant("create_before", req.GetCreateBefore(), nowMS)
 	ifNew := v.TakeIfNew()
 	if err := v.Finish(ctx); err != nil {
-		return nil, err
-	}
-	if deadlineMS != 0 {
-		if err := s.Level.RequireLevel(ctx, fsm.CreateBeforeLevel, "create_before"); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.requireLevelForJob(ctx, create); err != nil {
 		return nil, err
 	}
 	if fsm.IsKeyed(create) {

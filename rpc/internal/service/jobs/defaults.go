@@ -57,13 +57,5 @@ func (s *Service) completeTemplate(
 		return err
 	}
 	validate.CompleteRetry(t.Retry, requested)
-	if t.Retry.Pinned == 0 {
-		return nil
-	}
-	// Below the level, no queue has a policy, and the request must succeed as it always has.
-	canPin, err := s.Level.ShardHasLevel(ctx, job.Key(), fsm.QueueRetryLevel)
-	if !canPin {
-		t.Retry.Pinned = 0
-	}
-	return err
+	return nil
 }

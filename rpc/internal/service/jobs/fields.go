@@ -2,8 +2,6 @@ package jobs
 
 import (
 	"cmp"
-	"context"
-	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -181,63 +179,4 @@ func parseHeaders(v *validate.Violations, headers map[string]string) []*storagev
 		v.Add("job.headers", "total %d bytes; at most %d are allowed", total, limits.MaxHeadersBytes)
 	}
 	return out
-}
-
-// requireLevelForJob fails unless the cluster has the features that a job's definition uses, if any.
-func (s *Service) requireLevelForJob(ctx context.Context, c *storagev1.CreateJob) error {
-	switch { // the highest level first
-	case fsm.UsesAtMostOnce(c.Template):
-		return s.Level.RequireLevel(ctx, fsm.AtMostOnceLevel, "at_most_once")
-	case c.Template.GetCleanupTimeoutMs() != 0:
-		return s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "cleanup_timeout")
-	case c.Template.GetRunTimeoutMs() != 0:
-		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "run_timeout")
-	case slices.ContainsFunc(c.Template.GetSteps(), isCleanup):
-		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "a cleanup step")
-	case len(c.Template.GetSteps()) > 0:
-		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "steps")
-	case c.Template.GetSequence() != nil:
-		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "sequence_key")
-	case c.Template.GetRetry().GetStrictMaxElapsed():
-		return s.Level.RequireLevel(ctx, fsm.StrictElapsedLevel, "retry.strict_max_elapsed")
-	case c.DebounceMaxWaitMs != 0:
-		return s.Level.RequireLevel(ctx, fsm.KeyOptionsLevel, "debounce_max_wait")
-	case c.SupersedeRetries:
-		return s.Level.RequireLevel(ctx, fsm.KeyOptionsLevel, "supersede_retries")
-	case c.Template.GetAttemptTimeoutMs() != 0:
-		return s.Level.Require(ctx, "attempt_timeout")
-	case c.Template.GetRetry().GetMaxElapsedMs() != 0:
-		return s.Level.Require(ctx, "retry.max_elapsed")
-	case c.UniqueKey != "":
-		return s.Level.Require(ctx, "unique_key")
-	case c.DebounceKey != "":
-		return s.Level.Require(ctx, "debounce_key")
-	case c.StrictOverlap:
-		return s.Level.Require(ctx, "strict_overlap")
-	}
-	return nil
-}
-
-// requireLevelForUpdate fails unless the cluster has the features that an update uses, if any.
-func (s *Service) requireLevelForUpdate(ctx context.Context, u *storagev1.UpdateJob) error {
-	if slices.Contains(u.Fields, "at_most_once") || fsm.UsesAtMostOnce(u.Template) {
-		return s.Level.RequireLevel(ctx, fsm.AtMostOnceLevel, "at_most_once")
-	}
-	if slices.Contains(u.Fields, "cleanup_timeout") {
-		return s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "cleanup_timeout")
-	}
-	if slices.Contains(u.Fields, "run_timeout") {
-		return s.Level.RequireLevel(ctx, fsm.CleanupLevel, "run_timeout")
-	}
-	if slices.Contains(u.Fields, "steps") && !slices.ContainsFunc(u.Template.GetSteps(), isCleanup) {
-		return s.Level.RequireLevel(ctx, fsm.WorkflowLevel, "steps")
-	}
-	for _, field := range [...]string{"attempt_timeout", "strict_overlap"} {
-		if slices.Contains(u.Fields, field) {
-			if err := s.Level.Require(ctx, field); err != nil {
-				return err
-			}
-		}
-	}
-	return s.requireLevelForJob(ctx, &storagev1.CreateJob{Template: u.Template})
 }

@@ -98,9 +98,6 @@ func (s *Service) applyUpdate(ctx context.Context, u *jobUpdate) (job *carillonv
 	if err != nil {
 		return nil, err
 	}
-	if err := s.requireLevelForUpdate(ctx, update); err != nil {
-		return nil, err
-	}
 	if err := s.checkUpdatedWorkflow(ctx, update, u.key); err != nil {
 		return nil, err
 	}

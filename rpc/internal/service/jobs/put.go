@@ -127,9 +127,6 @@ func (s *Service) putOf(ctx context.Context, req *carillonv1.PutJobRequest, now 
 	if err := v.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.requireLevelForJob(ctx, create); err != nil {
-		return nil, err
-	}
 	timetable.SetOffset(create.Schedule, create.JobId)
 	put := &storagev1.PutJob{Job: create, MustNotExist: req.MustNotExist}
 	former, safe := hashCreate(create, job.GetRetry())

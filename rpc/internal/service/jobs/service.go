@@ -17,10 +17,8 @@ type Service struct {
 	Clock      backend.Clock
 	Eval       *timetable.Evaluator
 	MaxPayload int
-	// KeepsZeroDelay reports whether a zero delay is proposed as it is, instead of as 1 ms.
-	KeepsZeroDelay func() bool
-	// AcceptsOrderedKeys reports whether every node derives the same id from a key of jobid.NewKey.
-	AcceptsOrderedKeys func() bool
+	// KeepsZeroDelay is whether a zero delay is proposed as it is, instead of as 1 ms.
+	KeepsZeroDelay bool
 	// HasKeyLimits reports, without blocking, whether a queue limits each fairness key.
 	HasKeyLimits func(queue string) bool
 

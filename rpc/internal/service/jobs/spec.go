@@ -57,7 +57,7 @@ func (s *Service) jobDefinition(v *validate.Violations, spec *carillonv1.JobSpec
 // after the request has been hashed, because every version hashes that delay as 1 ms. On a virtual clock the job keeps the
 // millisecond, and so waits for the next advance.
 func (s *Service) restoreZeroDelay(c *storagev1.CreateJob, spec *carillonv1.JobSpec) {
-	if s.KeepsZeroDelay() && spec.GetSchedule().GetDelay().AsDuration() == 0 {
+	if s.KeepsZeroDelay && spec.GetSchedule().GetDelay().AsDuration() == 0 {
 		c.Schedule.DelayMs = 0
 	}
 }

@@ -120,10 +120,6 @@ func (s *Service) checkUpdatedWorkflow(ctx context.Context, u *storagev1.UpdateJ
 	return v.Err()
 }
 
-func isCleanup(s *storagev1.Step) bool {
-	return s.When == storagev1.StepCondition_STEP_CONDITION_CLEANUP
-}
-
 // isStepHeader reports whether the server adds a header with this key to the executions of steps.
 func isStepHeader(h *storagev1.KeyValue) bool {
 	return h.Key == jobheader.Step || h.Key == jobheader.Item

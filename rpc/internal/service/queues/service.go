@@ -34,7 +34,6 @@ type Service struct {
 	Claims *roster.ClaimsWaiting
 	// Workers returns the workers of every node.
 	Workers func(context.Context) []roster.Report
-	Level   *propose.LevelGate
 	counts  query.QueueCounter
 }
 
@@ -42,9 +41,6 @@ func (s *Service) CreateQueue(ctx context.Context, req *carillonv1.CreateQueueRe
 	var v validate.Violations
 	wanted := parseQueue(&v, req.Queue, s.Clock.NowMS())
 	if err := v.Finish(ctx); err != nil {
-		return nil, err
-	}
-	if err := s.requireLevel(ctx, wanted); err != nil {
 		return nil, err
 	}
 	if query.LimitsKeysPerShard(wanted) {
@@ -227,11 +223,8 @@ func (s *Service) UpdateQueue(ctx context.Context, req *carillonv1.UpdateQueueRe
 	if len(update.Paths) > 0 {
 		checked = &validate.Violations{} // parts of a field can be validated only together with the stored ones
 	}
-	given := parsePatch(checked, patch, nowMS)
+	parsePatch(checked, patch, nowMS)
 	if err := v.Err(); err != nil {
-		return nil, err
-	}
-	if err := s.requireLevel(ctx, patchedQueue(&storagev1.QueueSettings{}, fields, given, nowMS)); err != nil {
 		return nil, err
 	}
 	wasExact := false
@@ -362,19 +355,6 @@ func (s *Service) DeleteQueue(ctx context.Context, req *carillonv1.DeleteQueueRe
 		return nil, err
 	}
 	return &carillonv1.DeleteQueueResponse{PendingShards: pending}, nil
-}
-
-// requireLevel refuses settings that some shard cannot apply yet.
-func (s *Service) requireLevel(ctx context.Context, q *storagev1.QueueSettings) error {
-	switch { // the highest level first
-	case q.ExactKeyLimits:
-		return s.Level.RequireLevel(ctx, fsm.ExactKeyLimitsLevel, "exact_key_limits")
-	case q.Retry != nil:
-		return s.Level.RequireLevel(ctx, fsm.QueueRetryLevel, "a queue's retry policy")
-	case q.AttemptTimeoutMs != 0:
-		return s.Level.Require(ctx, "attempt_timeout")
-	}
-	return nil
 }
 
 // parseRetry translates a queue's retry policy, which may be nil.

@@ -10,16 +10,11 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 )
 
-// regionsLevel rules out a rollback to a release without regions, which would remove the standbys and spread the votes.
-const regionsLevel = 3
-
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
 	Reporter backend.RegionReporter
 	Operator backend.RegionOperator
 	Failover backend.FailoverOperator
-	// RequireLevel returns an error unless every shard has reached a state machine level.
-	RequireLevel func(ctx context.Context, level uint32, feature string) error
 }
 
 func (s *Service) GetRegions(context.Context, *carillonv1.GetRegionsRequest) (*carillonv1.GetRegionsResponse, error) {
@@ -32,11 +27,6 @@ func (s *Service) SetRegions(ctx context.Context, req *carillonv1.SetRegionsRequ
 	}
 	if req.Standby == req.Home {
 		return nil, apierror.InvalidField("standby", "must differ from the home region")
-	}
-	if s.Reporter.Regions() == nil { // later changes must not depend on every shard being readable
-		if err := s.RequireLevel(ctx, regionsLevel, "setting the regions"); err != nil {
-			return nil, err
-		}
 	}
 	if err := s.Operator.SetRegions(ctx, req.Home, req.Standby); err != nil {
 		return nil, err

@@ -189,9 +189,6 @@ func (c *completion) snoozed(v *validate.Violations, s *carillonv1.Snoozed, nowM
 func (s *Service) proposeCompletions(ctx context.Context, all []completion) {
 	pending := make([]*completion, 0, len(all))
 	for i := range all {
-		if all[i].err == nil && len(all[i].cmd.Awaits) > 0 {
-			all[i].err = s.Level.RequireLevel(ctx, fsm.JournalLevel, "snoozed.awaits")
-		}
 		if all[i].err == nil {
 			pending = append(pending, &all[i])
 		}

@@ -95,14 +95,8 @@ func (s *Service) RecordJournal(ctx context.Context, req *carillonv1.RecordJourn
 		if child := item.GetChild(); child != nil && err == nil {
 			w.cmd.Child, w.releaseQuota, err = s.Children.PrepareChild(ctx, h.id, child)
 		}
-		if item.GetFailure() != nil && err == nil {
-			err = s.Level.RequireLevel(ctx, fsm.StepOutcomeLevel, "failure")
-		}
 		if len(item.GetFailure().GetDetails()) > 0 && err == nil {
 			err = s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "recording the caught error of a step without a policy")
-		}
-		if item.GetInterruption() != nil && err == nil {
-			err = s.Level.RequireLevel(ctx, fsm.CleanupTimeoutLevel, "interruption")
 		}
 		if err != nil {
 			results[i].Error = apierror.Item(err)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -15,12 +13,8 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/propose"
 )
 
-// levelWait limits how long a report waits to learn whether the cluster can store logs.
-const levelWait = 250 * time.Millisecond
-
 // LogIntake decides which log lines of heartbeats and completions are proposed. It is safe for concurrent use.
 type LogIntake struct {
-	Level *propose.LevelGate
 	// StorageFull and Count are rpc.Options.StorageFull and CountLogLines.
 	StorageFull func(shard uint32, tenant string) string
 	Count       func(outcome string, lines int)
@@ -30,8 +24,6 @@ type LogIntake struct {
 type logReader struct {
 	LogIntake
 	nowMS int64
-	// belowLevel is why the cluster cannot store logs yet, or "". It is nil until an item has lines.
-	belowLevel *string
 }
 
 func (s *Service) newLogReader() logReader {
@@ -43,7 +35,7 @@ func (r *logReader) read(ctx context.Context, h holder, lines []*carillonv1.LogL
 	if len(lines) == 0 {
 		return nil
 	}
-	outcome, why := r.refusal(ctx, h, lines)
+	outcome, why := r.refusal(h, lines)
 	if r.Count(outcome, len(lines)); why != "" {
 		call.WarnOfState(ctx, "logs_dropped", "log lines were not stored: %s", why)
 		return nil
@@ -62,7 +54,7 @@ func (r *logReader) read(ctx context.Context, h holder, lines []*carillonv1.LogL
 }
 
 // refusal returns the label under which lines are counted and, unless they are accepted, the reason.
-func (r *logReader) refusal(ctx context.Context, h holder, lines []*carillonv1.LogLine) (outcome, why string) {
+func (r *logReader) refusal(h holder, lines []*carillonv1.LogLine) (outcome, why string) {
 	previous := uint64(0)
 	for _, line := range lines {
 		if line.GetNumber() <= previous {
@@ -70,28 +62,10 @@ func (r *logReader) refusal(ctx context.Context, h holder, lines []*carillonv1.L
 		}
 		previous = line.Number
 	}
-	if r.belowLevel == nil {
-		r.belowLevel = new(r.checkLevel(ctx))
-	}
-	if *r.belowLevel != "" {
-		return "below_level", *r.belowLevel
-	}
 	if full := r.StorageFull(h.shard, h.id.Tenant); full != "" {
 		return "storage_full", full
 	}
 	return "accepted", ""
-}
-
-// checkLevel returns why logs cannot be stored yet. If the level is unknown, because some shard is unavailable, lines are
-// proposed anyway. That is safe, since every release ignores them below their level.
-func (r *logReader) checkLevel(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, levelWait)
-	defer cancel()
-	if err := r.Level.RequireLevel(ctx, fsm.AttemptLogLevel, "that"); connect.CodeOf(err) == connect.CodeFailedPrecondition {
-		apiErr, _ := apierror.From(err)
-		return apiErr.Message()
-	}
-	return ""
 }
 
 // clean truncates a line's text, and replaces its other invalid fields with their defaults.

@@ -107,12 +107,9 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		s.Poller.Release(granted[fit:])
 		granted = granted[:fit]
 	}
-	var level uint32
-	for _, next := range [...]uint32{fsm.StepOutcomeLevel, fsm.SafeDefaultsLevel} { // ascending, because a miss is remembered for all levels
-		if len(granted) == 0 || !s.Level.KnownToHave(ctx, next) {
-			break
-		}
-		level = next
+	level := uint32(fsm.BaseLevel)
+	if len(granted) > 0 && s.Level.KnownToHave(ctx, fsm.MaxLevel) {
+		level = fsm.MaxLevel
 	}
 	payloads, err := query.Payloads(ctx, s.Shards, granted)
 	if err == nil {

@@ -31,8 +31,7 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 	if err != nil {
 		return apiParts{}, err
 	}
-	identities := n.newAuthenticator(c)
-	authenticator := rollbackSafe{Authenticator: identities, raised: m.levels.Raised}
+	authenticator := n.newAuthenticator(c)
 	failoverEpoch := n.failover.participant.Last().Epoch
 	options := rpc.Options{
 		Shards: r.gateway, Proposer: r.gateway, Poller: r.gateway, Admitter: m.admission, Tasks: m.tasks, Clock: c.clock,
@@ -42,7 +41,7 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 		ClusterID: n.dir.Ident().ClusterID, Ready: a.readiness.Err, Forming: m.levels.Forming, Stopping: c.stopping,
 
 		CORSOrigins: n.cfg.CORSOrigins, Authenticator: authenticator, Limiter: limiter,
-		Access: identities, // unlike the store alone, it knows the issuers
+		Access: authenticator, // unlike the store alone, it knows the issuers
 		Audit:  n.newAuditLog(c, r), AuditReader: audit.Reader{Shards: r.gateway},
 
 		Calendar: n.zones.Calendar(), MaxPayloadBytes: n.cfg.MaxPayloadBytes, MaxFiresPerDay: n.cfg.MaxFiresPerDay,

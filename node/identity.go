@@ -117,16 +117,3 @@ func (n *Node) finishOpeningIdentity(ctx context.Context) error {
 	}
 	return n.identity.store.FinishOpening(ctx)
 }
-
-// rollbackSafe keeps lease tokens unsigned while the node can still be rolled back to version 0.1.0, which rejects signed ones.
-type rollbackSafe struct {
-	access.Authenticator
-	raised func() bool
-}
-
-func (a rollbackSafe) SigningKey() []byte {
-	if !a.raised() && a.Mode() == access.Off {
-		return nil
-	}
-	return a.Authenticator.SigningKey()
-}

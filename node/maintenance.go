@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 
-	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/node/internal/admission"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/maintenance"
@@ -46,7 +45,7 @@ func (n *Node) newMaintenance(c *core, r routingParts) (maintenanceParts, error)
 		},
 		levels: &maintenance.Levels{
 			Local: n.local, Plane: c.plane, Proposer: r.gateway, After: n.cfg.RaiseLevelAfter, Founding: founding,
-			Irreversible: func() bool { return n.identity.store.Mode() != access.Off }, Logger: n.logger, Failures: failures,
+			Logger: n.logger, Failures: failures,
 		},
 		admission: admission.New(admission.Config{
 			Node: n.cfg.Name, Local: n.local, Leaders: r.leaders, Gossip: r.gossip, Proposer: r.gateway, Tenants: tenants.Tenants,

@@ -68,9 +68,6 @@ func (cl *nodeClient) Poll(
 	if req.Msg.WaitMs > 0 {
 		cl.from.c.count(waitedAtHome)
 	}
-	if req.Msg.Relay {
-		cl.from.c.count(PollRelayed)
-	}
 	return invoke(ctx, cl, req.Msg, nodeService.Poll)
 }
 

@@ -78,7 +78,6 @@ const (
 const (
 	DiskRolledBack Kind = Kinds + iota
 	CommandForwarded
-	PollRelayed
 	ReleaseForwarded
 	ClaimInDoubt
 	LevelRaised
@@ -172,7 +171,7 @@ func (k Kind) String() string {
 		"expansions", "expansions out of date", "missed instants passed over", "shards brought to newer zone data",
 		"dispatchers thrown away", "polls left by their callers", "hints followed", "claims that had their leases already",
 		"askings for permits", "starts under limits", "disks rolled back",
-		"commands forwarded", "polls relayed", "releases forwarded", "claims with an ambiguous outcome",
+		"commands forwarded", "releases forwarded", "claims with an ambiguous outcome",
 		"levels raised in shards with jobs", "completions delayed", "jobs leased in the entry that created them",
 		"advances that fired timers by key",
 		"creates that found their unique key held", "jobs debounced",

@@ -60,8 +60,8 @@ func newRouting(n *node) *routing {
 	})
 	r.service = route.NewService(route.HandlerConfig{
 		Self: n.store, Suspects: r.router.Suspects, Env: env{n}, Logger: c.logger,
-		Local:   func() route.Local { return local{n} },
-		Relayer: func() route.Relayer { return r.poller },
+		Local:  func() route.Local { return local{n} },
+		Poller: func() *route.Poller { return r.poller },
 	})
 	r.flushReleases()
 	return r

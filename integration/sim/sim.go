@@ -61,7 +61,7 @@ type Config struct {
 	Restore bool
 	// Damage removes derived rows and corrupts counters on all replicas, which an operator then repairs.
 	Damage bool
-	// NoRelays leaves a cut link cut, as nodes of earlier releases do.
+	// NoRelays leaves a cut link cut, as if no path around it could be found.
 	NoRelays bool
 	// Splits starts with one or two shards, which an operator splits repeatedly. Some of the splits are cancelled.
 	Splits bool

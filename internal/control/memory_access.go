@@ -53,9 +53,6 @@ func (p *MemoryPlane) changeAccessLocked(ctx context.Context, change AccessChang
 	if m.seed == nil {
 		return 0, ErrNoMap
 	}
-	if err := CheckAccessChange(change, m.storesLocked()); err != nil {
-		return 0, err
-	}
 	if m.accessLocked().Revision != change.Revision {
 		return 0, ErrAccessChanged
 	}

@@ -33,15 +33,15 @@ func TestClientHelloIsReplayedUpToItsLimit(t *testing.T) {
 	missing := maxClientHello - len(helloBytes(padding...)) - 1
 	for extra, fits := range []bool{true, false} {
 		sent := helloBytes(append(padding, strings.Repeat("x", missing+extra))...)
-		conn, hello, err := peekClientHello(readOnlyConn{reader: bytes.NewReader(sent)})
+		conn, serverName, err := peekClientHello(readOnlyConn{reader: bytes.NewReader(sent)})
 		if len(sent) != maxClientHello+extra || (err == nil) != fits {
 			t.Fatalf("%d bytes: %v", len(sent), err)
 		}
 		if !fits {
 			continue
 		}
-		if replayed, _ := io.ReadAll(conn); !hello.namesNode() || !bytes.Equal(replayed, sent) {
-			t.Errorf("server name %q, %d of %d bytes replayed", hello.serverName, len(replayed), len(sent))
+		if replayed, _ := io.ReadAll(conn); serverName != ServerName || !bytes.Equal(replayed, sent) {
+			t.Errorf("server name %q, %d of %d bytes replayed", serverName, len(replayed), len(sent))
 		}
 	}
 }

@@ -31,8 +31,8 @@ const (
 	protoHTTP1 = "http/1.1"
 )
 
-// These labels select the keys that are derived from the secret. They are part of the wire format, as is the whole CA
-// certificate: nodes of different releases must derive the same CA from the same secret.
+// These labels select the keys that are derived from the secret. They are part of the wire format, as is the CA's
+// subject: nodes of different releases must derive the same CA from the same secret.
 const (
 	purposeCAKey   = "carillon cluster CA ed25519 v1"
 	purposeCAKeyID = "carillon cluster CA key id v1"
@@ -56,8 +56,7 @@ const (
 // theirs. They are immutable and safe for concurrent use.
 type Credentials struct {
 	store string
-	// ca has signed the leaf. roots are the certificates that peers are verified against, and pool holds the same.
-	ca    *x509.Certificate
+	// roots are the certificates that peers are verified against, and pool holds the same.
 	roots []*x509.Certificate
 	leaf  tls.Certificate
 	pool  *x509.CertPool
@@ -84,7 +83,7 @@ func newCredentials(secret Secret, store string, last Failover) (*Credentials, e
 	if store == "" || len(store) > maxStoreName {
 		return nil, fmt.Errorf("store name must be 1 to %d bytes long, got %d", maxStoreName, len(store))
 	}
-	trust, err := deriveTrust(secret)
+	ca, caKey, err := deriveCA(secret)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +104,7 @@ func newCredentials(secret Secret, store string, last Failover) (*Credentials, e
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, trust.issuer, public, trust.issuerKey)
+	der, err := x509.CreateCertificate(rand.Reader, template, ca, public, caKey)
 	if err != nil {
 		return nil, err
 	}
@@ -114,27 +113,23 @@ func newCredentials(secret Secret, store string, last Failover) (*Credentials, e
 		return nil, err
 	}
 	pool := x509.NewCertPool()
-	for _, root := range trust.roots {
-		pool.AddCert(root)
-	}
+	pool.AddCert(ca)
 	return &Credentials{
-		store: store, ca: trust.issuer, roots: trust.roots, pool: pool, keyDER: keyDER, network: directNetwork{}, failover: last,
-		leaf: tls.Certificate{Certificate: append([][]byte{der}, trust.intermediates...), PrivateKey: key},
+		store: store, roots: []*x509.Certificate{ca}, pool: pool, keyDER: keyDER, network: directNetwork{}, failover: last,
+		leaf: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key},
 	}, nil
 }
 
 // Accepting returns credentials that present the same certificate, and also accept nodes whose certificates come from secret.
 // This lets nodes with an old and a new secret work together while it is rotated.
 func (c *Credentials) Accepting(secret Secret) (*Credentials, error) {
-	trust, err := deriveTrust(secret)
+	ca, _, err := deriveCA(secret)
 	if err != nil {
 		return nil, fmt.Errorf("derive the additional secret's authority: %w", err)
 	}
 	both := *c
-	both.roots, both.pool = slices.Concat(c.roots, trust.roots), c.pool.Clone()
-	for _, root := range trust.roots {
-		both.pool.AddCert(root)
-	}
+	both.roots, both.pool = append(slices.Clip(c.roots), ca), c.pool.Clone()
+	both.pool.AddCert(ca)
 	return &both, nil
 }
 
@@ -151,15 +146,16 @@ func deriveCA(secret Secret) (*x509.Certificate, ed25519.PrivateKey, error) {
 	}
 	key := ed25519.NewKeyFromSeed(seed)
 	template := &x509.Certificate{
-		SerialNumber:          big.NewInt(1),
+		SerialNumber:          big.NewInt(2),
 		Subject:               pkix.Name{Organization: []string{"Carillon"}, CommonName: "carillon-cluster"},
 		NotBefore:             validFrom,
 		NotAfter:              caUntil,
 		KeyUsage:              x509.KeyUsageCertSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
-		MaxPathLenZero:        true,
-		SubjectKeyId:          keyID,
+		// A node of version 0.5.0 whose secret file has a byte order mark presents an intermediate certificate.
+		MaxPathLen:   1,
+		SubjectKeyId: keyID,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {

@@ -62,8 +62,8 @@ func (c *Credentials) dial(ctx context.Context, addr, proto string, timeout time
 }
 
 // handshake starts TLS with the node at addr and negotiates proto. It closes conn if that fails, or if the node chooses one of the others.
-func (c *Credentials) handshake(ctx context.Context, conn net.Conn, addr, proto string, others ...string) (*tls.Conn, error) {
-	secured := tls.Client(conn, c.clientConfig(append(others, proto)...))
+func (c *Credentials) handshake(ctx context.Context, conn net.Conn, addr, proto string) (*tls.Conn, error) {
+	secured := tls.Client(conn, c.clientConfig(proto))
 	err := secured.HandshakeContext(ctx)
 	if got := secured.ConnectionState().NegotiatedProtocol; err == nil && got != proto {
 		err = fmt.Errorf("%s negotiated protocol %q, want %q", addr, got, proto)

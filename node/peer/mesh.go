@@ -76,8 +76,7 @@ func (m *Mesh) DialCalls(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A node of an earlier release would warn of a wrong secret if it knew none of the protocols.
-	secured, err := m.creds.handshake(ctx, conn, addr, ProtoCalls, protoHTTP1)
+	secured, err := m.creds.handshake(ctx, conn, addr, ProtoCalls)
 	if err != nil {
 		return nil, err
 	}
@@ -196,7 +195,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 	}
 }
 
-// probe completes a TLS handshake on a path. That proves both directions even through a TCP proxy, and works with every release.
+// probe completes a TLS handshake on a path. That proves both directions even through a TCP proxy.
 func (m *Mesh) probe(ctx context.Context, p mesh.Probe) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Path.Scale(mesh.ProbeTimeout))
 	defer cancel()

@@ -215,17 +215,14 @@ func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, er
 	if !isTLS {
 		return conn, public, conn.SetDeadline(time.Time{})
 	}
-	conn, hello, err := peekClientHello(conn)
+	conn, serverName, err := peekClientHello(conn)
 	switch {
 	case err != nil:
 		return nil, "", err
-	case hello.namesNode():
-		return m.authenticate(ctx, conn, "a node's connection was refused: check that it has the same cluster secret")
+	case serverName == ServerName:
+		return m.authenticate(ctx, conn)
 	case m.cfg.PublicTLS:
 		return conn, public, conn.SetDeadline(time.Time{})
-	case hello.mayBeEarlierNode():
-		return m.authenticate(ctx, conn, "a TLS connection was refused: a caller needs this node to have --tls-cert, "+
-			"and a node needs the same cluster secret")
 	case m.public.isClosed():
 		// A client whose plain connection was closed tries TLS to find the cause.
 		return nil, "", net.ErrClosed
@@ -235,14 +232,15 @@ func (m *Mux) identify(ctx context.Context, conn net.Conn) (net.Conn, string, er
 	return nil, "", errors.Join(errors.New("no certificate for callers"), err)
 }
 
-// authenticate performs the handshake that only a node can pass, and logs warning if it is rejected.
-func (m *Mux) authenticate(ctx context.Context, conn net.Conn, warning string) (net.Conn, string, error) {
+// authenticate performs the handshake that only a node can pass, and logs a warning if it is rejected.
+func (m *Mux) authenticate(ctx context.Context, conn net.Conn) (net.Conn, string, error) {
 	if m.tls == nil {
 		m.warnings.warn("a TLS connection was refused: this node was started without a cluster secret", "peer", conn.RemoteAddr().String())
 		return nil, "", errors.New("no cluster secret")
 	}
 	secured := tls.Server(conn, m.tls)
 	if err := secured.HandshakeContext(ctx); err != nil {
+		warning := "a node's connection was refused: check that it has the same cluster secret"
 		if isNetworkError(err) {
 			warning = "a peer became unreachable while it was connecting"
 		} else if m.cfg.TLS.failover != (Failover{}) {

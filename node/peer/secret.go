@@ -31,9 +31,6 @@ const (
 type Secret struct {
 	// value is the secret as text, without a byte order mark and surrounding white space.
 	value []byte
-	// raw holds the undecoded bytes of a file with a byte order mark, which earlier releases use as the secret. It is nil
-	// for other files.
-	raw []byte
 }
 
 var _ slog.LogValuer = Secret{}
@@ -83,7 +80,7 @@ func readSecret(path string, timeout time.Duration) ([]byte, error) {
 }
 
 // ParseSecret makes a Secret of text. Text that starts with a byte order mark is decoded as UTF-8 or UTF-16. White space around
-// the secret does not count; 16 bytes to 64 KiB must remain. The minimum applies before decoding, as it did in earlier releases.
+// the secret does not count; 16 bytes to 64 KiB must remain. The minimum applies before decoding.
 func ParseSecret(text []byte) (Secret, error) {
 	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
 	if err != nil {
@@ -99,10 +96,7 @@ func ParseSecret(text []byte) (Secret, error) {
 	case len(value) > maxSecret:
 		return Secret{}, fmt.Errorf("parse cluster secret: it has more than %d bytes", maxSecret)
 	}
-	if bytes.Equal(value, raw) {
-		return Secret{value: bytes.Clone(value)}, nil
-	}
-	return Secret{value: bytes.Clone(value), raw: bytes.Clone(raw)}, nil
+	return Secret{value: bytes.Clone(value)}, nil
 }
 
 // String returns a placeholder instead of the secret.

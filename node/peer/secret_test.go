@@ -75,18 +75,19 @@ func TestLoadSecret(t *testing.T) {
 	}
 }
 
-// The CA's certificate is the same on every node and of every build: this hash may not change.
+// The CA's key and name are the same on every node and in every release: this hash may not change.
 func TestCAIsDeterministic(t *testing.T) {
 	first, second := testCredentials(t, "one", "s1"), testCredentials(t, "one", "s2")
-	sum := sha256.Sum256(first.ca.Raw)
+	released, _ := releasedCA(t, testSecret(t, "one"))
+	sum := sha256.Sum256(released.Raw)
 	const golden = "5932e1b02924ed03e3bbe0d849eae247bdba549074d1c95eface6bf76e75a876"
 	if got := hex.EncodeToString(sum[:]); got != golden {
 		t.Errorf("the CA of the test's secret hashes to %s", got)
 	}
-	if !first.ca.Equal(second.ca) {
+	if !first.roots[0].Equal(second.roots[0]) {
 		t.Error("two nodes have different CAs")
 	}
-	if first.ca.Equal(testCredentials(t, "other", "s1").ca) {
+	if first.roots[0].Equal(testCredentials(t, "other", "s1").roots[0]) {
 		t.Error("two secrets have the same CA")
 	}
 }
@@ -116,7 +117,7 @@ func TestTLSFiles(t *testing.T) {
 	if pair.Leaf.Subject.CommonName != "s1" || pair.Leaf.DNSNames[0] != ServerName {
 		t.Errorf("the certificate is of %s", pair.Leaf.Subject)
 	}
-	if err := pair.Leaf.CheckSignatureFrom(c.ca); err != nil {
+	if err := pair.Leaf.CheckSignatureFrom(c.roots[0]); err != nil {
 		t.Error(err)
 	}
 	if err := c.WriteTLSFiles(filepath.Join(dir, "none")); !errors.Is(err, os.ErrNotExist) {

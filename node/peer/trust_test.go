@@ -1,9 +1,13 @@
 package peer
 
 import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
+	"math/big"
 	"os"
 	"path/filepath"
 	"strings"
@@ -45,15 +49,55 @@ func credentialsOfFile(t *testing.T, content string) *Credentials {
 	return c
 }
 
-// releasedCredentials are those of version 0.1.0: one CA from the undecoded file, and no intermediate.
-func releasedCredentials(t *testing.T, content string) *Credentials {
+func signCA(t *testing.T, template, parent *x509.Certificate, parentKey ed25519.PrivateKey) *x509.Certificate {
 	t.Helper()
-	c, err := NewCredentials(Secret{value: []byte(strings.TrimSpace(content))}, "s1", Failover{}, func(Failover, bool) {})
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, template.PublicKey, parentKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.roots, c.pool = []*x509.Certificate{c.ca}, x509.NewCertPool()
-	c.pool.AddCert(c.ca)
+	certificate, err := x509.ParseCertificate(der)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return certificate
+}
+
+// releasedCA returns the CA that versions up to 0.5.0 derive from a secret. It allows no intermediate.
+func releasedCA(t *testing.T, secret Secret) (*x509.Certificate, ed25519.PrivateKey) {
+	t.Helper()
+	ca, key, err := deriveCA(secret)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca.SerialNumber, ca.MaxPathLen, ca.MaxPathLenZero = big.NewInt(1), 0, true
+	return signCA(t, ca, ca, key), key
+}
+
+// releasedCredentials are those of version 0.5.0. If the file has a byte order mark, the CA of its undecoded bytes signs the node's
+// certificate, and is itself an intermediate under the CA of the decoded secret.
+func releasedCredentials(t *testing.T, content string) *Credentials {
+	t.Helper()
+	secret, err := ParseSecret([]byte(content))
+	if err != nil {
+		t.Fatal(err)
+	}
+	root, key := releasedCA(t, secret)
+	root.SerialNumber, root.MaxPathLen, root.MaxPathLenZero = big.NewInt(2), 1, false
+	root = signCA(t, root, root, key)
+	raw := Secret{value: []byte(strings.TrimSpace(content))}
+	c, err := NewCredentials(raw, "s1", Failover{}, func(Failover, bool) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.pool = x509.NewCertPool()
+	c.pool.AddCert(root)
+	if !bytes.Equal(raw.value, secret.value) {
+		rawCA, _ := releasedCA(t, raw)
+		c.pool.AddCert(rawCA)
+		bridge := *rawCA
+		bridge.SerialNumber, bridge.AuthorityKeyId = big.NewInt(3), root.SubjectKeyId
+		c.leaf.Certificate = append(c.leaf.Certificate, signCA(t, &bridge, root, key).Raw)
+	}
 	return c
 }
 

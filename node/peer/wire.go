@@ -135,7 +135,7 @@ type heartbeat struct {
 	// is how long ago it arrived. All are 0 if none has.
 	echoBoot          uint64
 	echoSent, echoAge time.Duration
-	// delay and demoted are those of Health. Version 0.4 sends neither.
+	// delay and demoted are those of Health.
 	delay   time.Duration
 	demoted bool
 }

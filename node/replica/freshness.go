@@ -12,8 +12,8 @@ import (
 // timestamps of entries cannot be used, because an idle shard writes none.
 //
 // Raft caps the commit index in a heartbeat at what the follower has, which would make a lagging follower look current. An
-// established leader therefore puts its own commit index in the heartbeat's Index field, which raft does not use. Leaders of
-// version 0.1.0 leave it 0, and their heartbeats do not count.
+// established leader therefore puts its own commit index in the heartbeat's Index field, which raft does not use. A leader that is
+// not established yet leaves it 0, and its heartbeats do not count.
 
 // maxPendingContacts bounds the contacts that a lagging replica remembers.
 const maxPendingContacts = 16

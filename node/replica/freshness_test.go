@@ -105,7 +105,7 @@ func TestOnlyAHeartbeatWhoseCommitIndexIsAppliedMakesAFollowerCurrent(t *testing
 		term, commit uint64
 		isCurrent    bool
 	}{
-		{"from version 0.1.0", leader.name, term, 0, false},
+		{"from a leader that is not established", leader.name, term, 0, false},
 		{"from a deposed leader", leader.name, term - 1, applied, false},
 		{"from the wrong store", other.name, term, applied, false},
 		{"ahead of the follower", leader.name, term, applied + 1, false},

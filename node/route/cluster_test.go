@@ -77,7 +77,7 @@ func newCluster(t *testing.T, stores ...string) *cluster {
 		n.work = newWork(n)
 		_, handler := NewHandler(HandlerConfig{
 			Self: store, Local: n.current, Member: member{n}, Suspects: func(store string) bool { return n.router.Suspects(store) },
-			Relayer: func() Relayer { return n.poller },
+			Poller: func() *Poller { return n.poller },
 		})
 		n.server = &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			n.mu.Lock()

@@ -8,9 +8,8 @@ type Counters struct {
 	Calls, CallsFailed uint64
 	// Commands counts commands sent to other nodes, and CommandsAgain those redirected after an attempt without effect.
 	Commands, CommandsAgain uint64
-	// Polls counts polls of other leaders, Relayed those sent through a third node, and Leases the leases that they
-	// returned.
-	Polls, Relayed, Leases uint64
+	// Polls counts polls of other leaders, and Leases the leases that they returned.
+	Polls, Leases uint64
 	// Hints counts received hints, one for each queue named.
 	Hints uint64
 	// ReleasesDropped counts leases that could not be released and were left to expire.
@@ -19,7 +18,7 @@ type Counters struct {
 
 // counters is shared by a Router and its Poller.
 type counters struct {
-	calls, callsFailed, commands, commandsAgain, polls, relayed, leases, hints, releasesDropped atomic.Uint64
+	calls, callsFailed, commands, commandsAgain, polls, leases, hints, releasesDropped atomic.Uint64
 }
 
 // Counters returns the statistics of the router and of the poller that uses it.
@@ -28,6 +27,6 @@ func (r *Router) Counters() Counters {
 	return Counters{
 		Calls: c.calls.Load(), CallsFailed: c.callsFailed.Load(),
 		Commands: c.commands.Load(), CommandsAgain: c.commandsAgain.Load(),
-		Polls: c.polls.Load(), Relayed: c.relayed.Load(), Leases: c.leases.Load(), Hints: c.hints.Load(), ReleasesDropped: c.releasesDropped.Load(),
+		Polls: c.polls.Load(), Leases: c.leases.Load(), Hints: c.hints.Load(), ReleasesDropped: c.releasesDropped.Load(),
 	}
 }

@@ -4,8 +4,7 @@
 // A single node is a cluster of one and uses the same types, without making a network call.
 //
 // Router and Poller are the calling side. NewHandler is the called side, which serves a call from its own node and does not
-// forward it, so calls cannot loop. The exception is a relayed poll or lease query, which travels exactly one more hop to a
-// leader that the caller cannot reach.
+// forward it, so calls cannot loop.
 //
 // # Commands
 //

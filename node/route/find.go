@@ -106,7 +106,7 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 	found := make([]*clusterv1.HeldResponse, len(others))
 	p.env.Parallel(len(others), func(i int) {
 		var err error
-		if found[i], err = p.heldAt(f.ctx, others[i], p.via(others[i]), f.req.ClaimID); err != nil {
+		if found[i], err = p.heldAt(f.ctx, others[i], f.req.ClaimID); err != nil {
 			p.log.Debug("cannot query a leader for the leases of a claim", slog.String("store", others[i]), slog.Any("error", err))
 		}
 	})
@@ -117,6 +117,15 @@ func (f *pollCall) queryLeases() (*clusterv1.HeldResponse, error) {
 		}
 	}
 	return &clusterv1.HeldResponse{Executions: leases, Shards: shards}, f.ctx.Err()
+}
+
+// heldAt queries another store for the live leases of a claim.
+func (p *Poller) heldAt(ctx context.Context, store, claimID string) (*clusterv1.HeldResponse, error) {
+	peer, err := p.reachable(store)
+	if err != nil {
+		return nil, err
+	}
+	return call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: claimID})
 }
 
 // recoverEarlier collects the leases that earlier calls of the claim were granted.

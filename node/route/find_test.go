@@ -108,16 +108,13 @@ func (d deposed) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storage
 }
 
 func TestWhatADeposedLeaderHasLeasedIsDelivered(t *testing.T) {
-	for _, way := range []string{"here", "at another node", "through a third node"} {
+	for _, way := range []string{"here", "at another node"} {
 		t.Run(way, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				_, at, b, other := three(t)
 				b.local = deposed{b}
-				switch way {
-				case "here":
+				if way == "here" {
 					at, b.poller.local = b, b.local
-				case "through a third node":
-					cut(at, b, true)
 				}
 				b.work.add(2, "q", 3)
 				b.work.onTake = func() { other.work.addQuietly(3, "q", 20) }

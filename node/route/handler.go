@@ -45,11 +45,10 @@ type HandlerConfig struct {
 	// Suspects reports whether a store may be unable to receive from this node, in which case its polls are rejected. It is
 	// called for every poll and may be nil.
 	Suspects func(store string) bool
-	// Relayer returns the node's Relayer, or nil while the node is starting. It is called for every request to relay.
-	// A node returns its Poller, which also looks up the leases that other nodes release here.
-	Relayer func() Relayer
-	Member  Member
-	Logger  *slog.Logger
+	// Poller returns the node's Poller. It is called only once Local has returned the node's replicas.
+	Poller func() *Poller
+	Member Member
+	Logger *slog.Logger
 	// Tracer continues the traces of forwarded commands. It may be nil.
 	Tracer trace.Tracer
 	// Env replaces the system clock. Only the simulation sets it.
@@ -81,8 +80,7 @@ func TrackDelivery(ctx context.Context) (_ context.Context, undelivered func()) 
 }
 
 // NewHandler returns the handler for calls from other nodes, and the path at which to mount it on the cluster listener. It
-// serves every call from this node, except that it passes a relayed call on to one more node. It needs no shutdown of its
-// own.
+// serves every call from this node, and needs no shutdown of its own.
 func NewHandler(cfg HandlerConfig) (path string, handler http.Handler) {
 	s := newServer(cfg)
 	path, inner := clusterv1connect.NewNodeServiceHandler(s,
@@ -258,9 +256,6 @@ func (s *server) Poll(
 	ctx context.Context, call *connect.Request[clusterv1.PollRequest],
 ) (*connect.Response[clusterv1.PollResponse], error) {
 	req := call.Msg
-	if req.Relay {
-		return s.relay(ctx, req)
-	}
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err
@@ -283,9 +278,7 @@ func (s *server) Poll(
 		leases = leases[:fit]
 	}
 	releaseIfUndelivered(ctx, local.Release, leases)
-	if poller, ok := s.relayer().(*Poller); ok && poller != nil {
-		poller.adopt(req, len(leases))
-	}
+	s.cfg.Poller().adopt(req, len(leases))
 	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}), nil
 }
 
@@ -332,9 +325,6 @@ func (s *server) Held(
 	ctx context.Context, call *connect.Request[clusterv1.HeldRequest],
 ) (*connect.Response[clusterv1.HeldResponse], error) {
 	req := call.Msg
-	if req.Relay {
-		return s.relayHeld(ctx, req)
-	}
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err
@@ -362,9 +352,7 @@ func (s *server) Release(
 			Discriminator: l.Discriminator, Fencing: l.Fencing, Worker: l.Worker, ClaimId: l.ClaimId,
 		}
 	}
-	if poller, ok := s.relayer().(*Poller); ok && poller != nil { // Only the poller knows the shard of a job.
-		poller.loadTemplates(context.WithoutCancel(ctx), local, leases)
-	}
+	s.cfg.Poller().loadTemplates(context.WithoutCancel(ctx), local, leases)
 	local.Release(leases)
 	return connect.NewResponse(&clusterv1.ReleaseResponse{}), nil
 }

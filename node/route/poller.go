@@ -55,8 +55,6 @@ type Poller struct {
 	homes    homes.Table
 	// remoteWaits counts the polls that wait at other nodes.
 	remoteWaits atomic.Int64
-	// relays rotates the node through which a suspected leader is called.
-	relays atomic.Uint64
 	// recheckAfter equals the constant of that name, except in tests.
 	recheckAfter time.Duration
 }
@@ -115,8 +113,8 @@ func (p *Poller) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev
 var errCutOff = &shard.Unavailable{Reason: "this node leads no shard and cannot reach any leader", RetryAfter: retryAfter}
 
 // cutOff reports whether this node can reach no leader and will not after the next election either, so that a worker that
-// stayed here would get no work. A node that reaches a majority will learn of the next leader, or can reach the current one
-// through a third node. A node that suspects a store and knows of no leader counts as cut off: there may be a leader that it
+// stayed here would get no work. A node that reaches a majority will learn of the next leader, or the transport will find a path
+// to the current one. A node that suspects a store and knows of no leader counts as cut off: there may be a leader that it
 // has never reached, in which case no election is coming.
 func (p *Poller) cutOff() bool {
 	if !p.router.anySuspected() {
@@ -449,24 +447,20 @@ func without(names, others []string) (list []string) {
 	return list
 }
 
-// askPeer polls another leader, through a third node if the leader is suspected. A call whose response is lost is not repeated:
-// the shard with its leases may have a new leader by now, and the old one would then grant more leases than the claim can return.
+// askPeer polls another leader. A call whose response is lost is not repeated: the shard with its leases may have a new leader by
+// now, and the old one would then grant more leases than the claim can return.
 func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest, position int) (*clusterv1.PollResponse, error) {
-	via := p.via(store)
-	peer, err := p.reachable(via)
+	peer, err := p.reachable(store)
 	if err != nil {
 		return nil, err
 	}
 	p.router.counters.polls.Add(1)
-	if via != store {
-		p.router.counters.relayed.Add(1)
-	}
 	p.claims.remember(req.ClaimID, p.env.Now())
 	ctx, cancel := p.pollContext(ctx, req.Wait)
 	defer cancel()
 	msg := &clusterv1.PollRequest{
 		Store: store, From: p.self, ClaimId: req.ClaimID, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: uint32(req.Max),
-		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, CanWait: req.CanWait, LeaseMs: req.LeaseMS, Relay: via != store,
+		MaxBytes: uint32(req.MaxBytes), Continued: req.Continued, CanWait: req.CanWait, LeaseMs: req.LeaseMS,
 		WaitMs: req.Wait.Milliseconds(), Position: uint32(position),
 	}
 	res, err := call(ctx, peer, peer.client.Poll, msg)

@@ -73,11 +73,10 @@ func TestAPollTakesFromOneLeaderAfterTheOtherWhatItLacks(t *testing.T) {
 	})
 }
 
-// A claim's queues have their weights wherever it gets to, also through another node.
+// A claim's queues have their weights wherever it gets to.
 func TestWeightsGoAlong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, c := three(t)
-		cut(a, b, true)
 		req := poll("c1", 7, 0)
 		req.Queues, req.Weights = []string{"q", "r"}, map[string]uint32{"q": 3}
 		if _, err := a.poller.Poll(t.Context(), req); err != nil {
@@ -178,7 +177,7 @@ func TestAPollOutlivesItsLeader(t *testing.T) {
 	})
 }
 
-// A node that has not heard the leader since its start does not know whom to ask through the third, and no election will tell it.
+// A node that has not heard the leader since its start does not know whom to ask, and no election will tell it.
 func TestANodeThatKnowsNoLeaderKeepsNoPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _ := three(t)
@@ -728,6 +727,34 @@ func TestAPollThatFindsLocalWorkRegistersInterest(t *testing.T) {
 		b.work.add(2, "q", 2)
 		if got, err := a.poller.Poll(t.Context(), poll("c2", 100, time.Minute)); err != nil || len(got) != 3 {
 			t.Errorf("the next poll got %v, %v; want the work of both nodes", jobs(got), err)
+		}
+	})
+}
+
+// cut makes two nodes suspect each other.
+func cut(a, b *node, is bool) {
+	a.router.Suspect(b.store, is)
+	b.router.Suspect(a.store, is)
+}
+
+// A node of version 0.5.0 that suspects a leader sends the calls for it to a third node. It must learn that they had no effect.
+func TestACallForAnotherStoreHasNoEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, c := three(t)
+		b.work.add(2, "q", 1)
+		c.work.add(3, "q", 1)
+		third, err := a.router.peer(c.store)
+		if err != nil {
+			t.Fatal(err)
+		}
+		req := &clusterv1.PollRequest{Store: b.store, From: a.store, ClaimId: "c1", Queues: []string{"q"}, Max: 1}
+		req.ProtoReflect().SetUnknown([]byte{9 << 3, 1}) // relay
+		if res, err := call(t.Context(), third, third.client.Poll, req); !shard.NothingDone(err) {
+			t.Errorf("the poll got %v, %v", res, err)
+		}
+		held := &clusterv1.HeldRequest{Store: b.store, From: a.store, ClaimId: "c1"}
+		if res, err := call(t.Context(), third, third.client.Held, held); !shard.NothingDone(err) {
+			t.Errorf("the query got %v, %v", res, err)
 		}
 	})
 }

@@ -36,7 +36,7 @@ type Authenticator interface {
 	Mode() Mode
 	// Authenticate returns the caller of r. An error is sent to the caller and logged, so it never contains the credential.
 	Authenticate(r *http.Request) (*Principal, error)
-	// SigningKey returns the cluster's 32-byte key for lease tokens and page tokens. It returns nil until every node can verify
-	// signed tokens, which is always the case once the mode has been other than Off. The caller must not change the key.
+	// SigningKey returns the cluster's 32-byte key for lease tokens and page tokens. It returns nil until the node has read the
+	// current access records. The caller must not change the key.
 	SigningKey() []byte
 }

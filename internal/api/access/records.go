@@ -69,7 +69,7 @@ type Binding struct {
 	Match  Match
 }
 
-// IsExtended reports whether b has settings that older versions do not know.
+// IsExtended reports whether b needs more than a claim and a value: an issuer, or another kind of match.
 func (b *Binding) IsExtended() bool { return b.Issuer != "" || b.Match != MatchExact }
 
 // Match says how a claim is compared with a binding's value; see carillon.v1.ClaimMatch. Its values are stored.

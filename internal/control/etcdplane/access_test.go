@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
@@ -16,7 +17,7 @@ func registerAtLevel(t *testing.T, p control.Plane, uuid string, boots uint64, l
 	must(t, err)
 }
 
-func TestAccessRecordsChangeByRevisionOnceEveryStoreIsUpgraded(t *testing.T) {
+func TestAccessRecordsChangeByRevision(t *testing.T) {
 	both(t, func(t *testing.T, c cluster) {
 		plane := openRegistered(t, c, "s1")
 		must(t, plane.Bootstrap(t.Context(), control.Seed{ClusterID: store("s1", 1).ClusterID, Shards: 1, Stores: []string{"s1"}}))
@@ -28,11 +29,6 @@ func TestAccessRecordsChangeByRevisionOnceEveryStoreIsUpgraded(t *testing.T) {
 		change := control.AccessChange{
 			Revision: records.Revision, Values: map[string][]byte{"a": []byte("1"), control.FoundersKey: nil}, Fenced: true,
 		}
-		registerAtLevel(t, plane, "s1", 2, control.AccessLevel-1)
-		_, err = p.ChangeAccess(t.Context(), change)
-		wantError(t, err, control.ErrUpgradeIncomplete)
-
-		registerAtLevel(t, plane, "s1", 3, control.AccessLevel)
 		notified := make(chan bool, 16)
 		running(t, func(ctx context.Context) error { return p.WatchAccess(ctx, func() { notified <- true }) })
 		next(t, notified)
@@ -68,7 +64,7 @@ func TestAFencedClusterHasAnotherIDForOlderBinaries(t *testing.T) {
 		must(t, json.Unmarshal(stored.Kvs[0].Value, &asOlderBinariesReadIt))
 		equal(t, asOlderBinariesReadIt.ID, want)
 
-		registerAtLevel(t, p, "s1", uint64(i+1), control.AccessLevel)
+		registerAtLevel(t, p, "s1", uint64(i+1), fsm.MaxLevel)
 		m, err := p.Map(t.Context())
 		must(t, err)
 		equal(t, m.ClusterID, id)

@@ -19,7 +19,7 @@ const (
 	keyAccessRevision = "/access-revision"
 )
 
-// fenceNotice replaces the id in the cluster record while the cluster is fenced. A binary below AccessLevel would serve every caller,
+// fenceNotice replaces the id in the cluster record while the cluster is fenced. Version 0.1.0 would serve every caller,
 // and it checks levels only for a new store. It does compare the cluster's id at every start, and prints the id if it differs.
 const fenceNotice = "one that authenticates its callers, which this binary cannot do; start the node with a newer binary"
 
@@ -104,19 +104,12 @@ func (p *Etcd) AccessRevision(ctx context.Context) (int64, error) {
 func (p *Etcd) ChangeAccess(ctx context.Context, change control.AccessChange) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	read, err := p.client().Txn(ctx).Then(append([]clientv3.Op{clientv3.OpGet(keyCluster)}, readStores()...)...).Commit()
+	read, err := p.client().Get(ctx, keyCluster)
 	if err != nil {
 		return 0, fmt.Errorf("change access records: %w", control.Unavailable(err))
 	}
-	cluster, err := decodeStoredCluster(read.Responses[0].GetResponseRange().Kvs)
+	cluster, err := decodeStoredCluster(read.Kvs)
 	if err != nil {
-		return 0, err
-	}
-	stores, err := decodeStores(read.Responses[1:])
-	if err != nil {
-		return 0, err
-	}
-	if err := control.CheckAccessChange(change, stores); err != nil {
 		return 0, err
 	}
 	ops := []clientv3.Op{clientv3.OpPut(keyAccessRevision, "")}
@@ -130,11 +123,8 @@ func (p *Etcd) ChangeAccess(ctx context.Context, change control.AccessChange) (i
 			ops = append(ops, clientv3.OpPut(keyAccess+key, string(value)))
 		}
 	}
-	response, err := p.client().Txn(ctx).If(
-		clientv3.Compare(clientv3.ModRevision(keyAccessRevision), "=", change.Revision),
-		// No store has registered since the levels were checked.
-		clientv3.Compare(clientv3.ModRevision(keyNodes), "<", read.Header.Revision+1).WithPrefix(),
-	).Then(ops...).Commit()
+	isCurrent := clientv3.Compare(clientv3.ModRevision(keyAccessRevision), "=", change.Revision)
+	response, err := p.client().Txn(ctx).If(isCurrent).Then(ops...).Commit()
 	if err != nil {
 		return 0, fmt.Errorf("change access records: %w", control.Unavailable(err))
 	}

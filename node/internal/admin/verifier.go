@@ -60,7 +60,7 @@ const (
 	minUnreachableTimeout = 2 * time.Second
 	maxUnreachableTimeout = 20 * time.Second
 	// catchUpTimeout is how long a replica may take to apply the Verify command, and stallTimeout how long its node may then go
-	// without reading rows. A node of version 0.1.0 reports no progress, so it must finish within stallTimeout.
+	// without reading rows.
 	catchUpTimeout = 30 * time.Second
 	stallTimeout   = 10 * time.Minute
 )

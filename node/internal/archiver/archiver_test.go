@@ -125,14 +125,13 @@ func TestReportsSurviveTheirEncoding(t *testing.T) {
 		knowledge: knowledge{"h", map[uint32]progress{1: {2, run{3, 4, 5, 6}, baseRef{"b", 7, 8}, sealRef{9, 10, 11, 12}}}, run{0, 0, 13, 14}, 15},
 		period:    time.Second, isAttached: true, uploading: 16, lacking: []uint32{17, 18}, problem: "p",
 	}
-	releasedBytes := len(want.encode()) - 3 // without the three fields of the key
 	want.key = keyState{"k", map[uint32]string{19: "b"}, "m"}
 	encoded := want.encode()
 	if got, err := decodeReport(append(slices.Clone(encoded), "a later field"...)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	for n := range encoded {
-		if _, err := decodeReport(encoded[:n]); (err == nil) != (n == releasedBytes) {
+		if _, err := decodeReport(encoded[:n]); err == nil {
 			t.Errorf("the first %d bytes: %v", n, err)
 		}
 	}

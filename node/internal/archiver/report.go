@@ -179,12 +179,10 @@ func decodeReport(payload []byte) (r report, err error) {
 			baseRef{in.text(), in.number(), in.time()}, sealRef{in.number(), in.time(), in.shard(), in.shard()},
 		}
 	}
-	if len(in.rest) > 0 { // a report of version 0.3.0 ends here
-		r.key = keyState{id: archive.KeyID(in.text()), message: in.text(), pending: map[uint32]string{}}
-		for n := in.number(); n > 0 && in.err == nil; n-- {
-			id := in.shard()
-			r.key.pending[id] = in.text()
-		}
+	r.key = keyState{id: archive.KeyID(in.text()), message: in.text(), pending: map[uint32]string{}}
+	for n := in.number(); n > 0 && in.err == nil; n-- {
+		id := in.shard()
+		r.key.pending[id] = in.text()
 	}
 	return r, in.err
 }

@@ -130,7 +130,8 @@ func OpenNetwork(cfg NetworkConfig) (_ *Network, err error) {
 		}
 	})
 	handler := route.HandlerConfig{
-		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Relayer: nw.relayer, Tracer: cfg.Tracer,
+		Self: cfg.Store, Local: nw.local, Member: cfg.Member, Logger: cfg.Logger, Tracer: cfg.Tracer,
+		Poller:   func() *route.Poller { return nw.services.Load().Poller },
 		Suspects: func(store string) bool { return nw.serving() && nw.services.Load().Router.Suspects(store) },
 	}
 	nw.callsPath, nw.calls = route.NewHandler(handler)
@@ -239,13 +240,6 @@ func (nw *Network) local() route.Local {
 		return nil
 	}
 	return nw.cfg.Local
-}
-
-func (nw *Network) relayer() route.Relayer {
-	if !nw.serving() {
-		return nil
-	}
-	return nw.services.Load().Poller
 }
 
 func (nw *Network) receiveFrame(f replica.Frame) {

@@ -1,11 +1,12 @@
 package identity
 
 import (
-	"encoding/json"
+	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/control"
 )
 
 // principal returns the caller with the given claims once b is the only binding.
@@ -103,15 +104,12 @@ func TestIssuersShareNoBindingsIdentitiesOrKeys(t *testing.T) {
 	}
 }
 
-func TestAnExtendedBindingGrantsNothingOnAnOlderNode(t *testing.T) {
-	t.Parallel()
-	i := startIssuer(t, false)
-	for _, b := range []access.Binding{{Issuer: "ci", Claim: "sub", Value: "ann"}, {Match: access.MatchPrefix, Claim: "sub", Value: "ann"}} {
-		var old struct{ Certificate, Claim, Value string }
-		must(t, json.Unmarshal(encode(bindingRecordOf(b)), &old))
-		caller := i.principal(t, access.Binding{Claim: old.Claim, Value: old.Value}, claims{"": ""})
-		if old.Certificate != "" || len(caller.Grants) > 0 || i.check(i.sign(t, i.key.Load(), claims{old.Claim: old.Value})) == nil {
-			t.Errorf("an older node reads %+v as %+v, which a caller can match", b, old)
+func TestABindingThatWasStoredWithoutJWTKeepsItsCondition(t *testing.T) {
+	want := access.Binding{Name: "b", Claim: "sub", Value: "ann"}
+	for _, stored := range [][]byte{[]byte(`{"claim":"sub","value":"ann"}`), encode(bindingRecordOf(want))} {
+		s, err := newSnapshot(control.AccessRecords{Values: values{bindingPrefix + "b": stored}})
+		if err != nil || !reflect.DeepEqual(s.bindings, []access.Binding{want}) {
+			t.Errorf("%s is read as %+v, %v", stored, s.bindings, err)
 		}
 	}
 }

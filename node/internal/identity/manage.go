@@ -24,10 +24,7 @@ func refuse(code fsm.Code, format string, args ...any) error {
 
 // apiError translates the errors of the control plane. isChange says whether the call may have been applied despite them.
 func apiError(err error, isChange bool) error {
-	switch {
-	case errors.Is(err, control.ErrUpgradeIncomplete):
-		return refuse(fsm.FailedPrecondition, "%s", err)
-	case errors.Is(err, control.ErrUnavailable):
+	if errors.Is(err, control.ErrUnavailable) {
 		return &shard.Unavailable{Reason: err.Error(), RetryAfter: time.Second, Ambiguous: isChange}
 	}
 	return err

@@ -27,7 +27,7 @@ var ErrNeedsAdminToken = errors.New("other machines can reach this node, which n
 var errAwaitingFounders = errors.New("other founding nodes have not started yet")
 
 // Open loads the access records of a registered store. It settles the mode of a new cluster, restores a mode that the control plane
-// has lost, and wraps the signing key under this node's keys. It waits for the control plane until ctx ends.
+// has lost, creates the signing key if there is none, and wraps it under this node's keys. It waits for the control plane until ctx ends.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
 	s, err := newStore(cfg)
 	if err != nil {
@@ -94,9 +94,6 @@ func newStore(cfg Config) (*Store, error) {
 
 // settle makes the changes of a start. It is safe to repeat.
 func (s *Store) settle(ctx context.Context, lastKnown modeRecord, foundersLost bool) error {
-	if err := s.checkLevels(ctx); err != nil {
-		return err
-	}
 	stores, err := s.cfg.Plane.Stores(ctx)
 	if err != nil {
 		return err
@@ -114,11 +111,7 @@ func (s *Store) settle(ctx context.Context, lastKnown modeRecord, foundersLost b
 		}
 		return errAwaitingFounders
 	}
-	err = s.change(ctx, func(v *snapshot) (values, error) { return s.planSigningKey(v), nil })
-	if errors.Is(err, control.ErrUpgradeIncomplete) {
-		return nil // followUpgrade creates the key later
-	}
-	return err
+	return s.change(ctx, func(v *snapshot) (values, error) { return s.planSigningKey(v), nil })
 }
 
 // planMode returns the change that a start makes to the mode.
@@ -141,9 +134,6 @@ func (s *Store) planMode(v *snapshot, lastKnown modeRecord, canStart func(store 
 	}
 	founders := foundersOf(v)
 	others := slices.DeleteFunc(slices.Clone(founders), func(store string) bool { return store == s.cfg.StoreUUID || !canStart(store) })
-	if s.hasOldNode.Load() {
-		others = nil // an old binary never removes itself, and the cluster cannot enforce anyway
-	}
 	if foundersLost && len(others) > 0 {
 		s.cfg.Logger.Warn("some founding nodes have not started; the cluster is formed without the admin token that they may have", "stores", others)
 		others = nil

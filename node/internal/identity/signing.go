@@ -1,16 +1,12 @@
 package identity
 
 import (
-	"context"
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"slices"
-
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/node/internal/loop"
 )
 
 const signingKeyBytes = 32
@@ -93,37 +89,4 @@ func (s *Store) planSigningKey(v *snapshot) values {
 		key = newSigningKey()
 	}
 	return values{signingKeyKey: s.sealSigningKey(key)}
-}
-
-// checkLevels records whether a node runs a binary that cannot verify signed tokens.
-func (s *Store) checkLevels(ctx context.Context) error {
-	stores, err := s.cfg.Plane.Stores(ctx)
-	if err == nil {
-		s.hasOldNode.Store(control.CommonLevel(stores) < control.AccessLevel)
-	}
-	return err
-}
-
-// followUpgrade creates the signing key when the last node has been upgraded, and suspends signing if one is rolled back.
-func (s *Store) followUpgrade(ctx context.Context, storesChanged loop.Signal) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-storesChanged:
-		}
-		err := s.checkLevels(ctx)
-		if err == nil && !s.hasOldNode.Load() && !s.current.Load().has(signingKeyKey) {
-			err = s.change(ctx, func(v *snapshot) (values, error) {
-				if v.has(signingKeyKey) {
-					return nil, nil
-				}
-				return s.planSigningKey(v), nil
-			})
-		}
-		if err != nil && loop.Sleep(ctx, pollEvery) == nil {
-			s.cfg.Logger.Debug("cannot check whether lease tokens can be signed; retrying", "error", err)
-			storesChanged.Notify()
-		}
-	}
 }

@@ -50,7 +50,7 @@ type bindingRecord struct {
 	Grants      []grantRecord `json:"grants"`
 	Updated     time.Time     `json:"updated"`
 	UpdatedBy   string        `json:"updated_by"`
-	// JWT replaces Claim and Value.
+	// JWT replaces Claim and Value, which versions up to 0.5.0 wrote for an exact match with the default issuer.
 	JWT *jwtRecord `json:"jwt,omitempty"`
 }
 
@@ -61,15 +61,11 @@ type jwtRecord struct {
 	Match  access.Match `json:"match,omitempty"`
 }
 
-// bindingRecordOf returns the stored form of b. Older versions ignore JWT, and apply Claim and Value to their only issuer even if both
-// are empty. A record with JWT therefore gives them a condition that no verified token meets.
+// bindingRecordOf returns the stored form of b.
 func bindingRecordOf(b access.Binding) bindingRecord {
-	r := bindingRecord{
-		Certificate: b.Certificate, Claim: b.Claim, Value: b.Value, Grants: grantRecords(b.Grants), Updated: b.Updated, UpdatedBy: b.UpdatedBy,
-	}
-	if b.IsExtended() {
+	r := bindingRecord{Certificate: b.Certificate, Grants: grantRecords(b.Grants), Updated: b.Updated, UpdatedBy: b.UpdatedBy}
+	if b.Certificate == "" {
 		r.JWT = &jwtRecord{Issuer: b.Issuer, Claim: b.Claim, Value: b.Value, Match: b.Match}
-		r.Claim, r.Value = "iss", "(this binding needs a newer version of Carillon)"
 	}
 	return r
 }

@@ -39,7 +39,6 @@ const (
 type Plane interface {
 	control.AccessPlane
 	Stores(ctx context.Context) ([]control.StoreRecord, error)
-	WatchStores(ctx context.Context, fn func()) error
 }
 
 // ModeFile keeps a copy of the mode outside the control plane.
@@ -79,8 +78,6 @@ type Store struct {
 	created time.Time
 	// confirmed is when the records were last known to be current. It is nil while they come from a copy.
 	confirmed atomic.Pointer[time.Time]
-	// hasOldNode is set while a node runs a binary that cannot verify signed tokens.
-	hasOldNode atomic.Bool
 	// changing is a semaphore that keeps this node's changes from conflicting with each other.
 	changing chan struct{}
 	// expiredUses has the expired tokens with which this node is still being called.
@@ -106,23 +103,15 @@ func (s *Store) Mode() access.Mode {
 }
 
 // SigningKey implements the method of access.Authenticator.
-func (s *Store) SigningKey() []byte {
-	v := s.current.Load()
-	if s.Mode() == access.Off && s.hasOldNode.Load() {
-		return nil
-	}
-	return v.signingKey
-}
+func (s *Store) SigningKey() []byte { return s.current.Load().signingKey }
 
 // Run follows the control plane until ctx ends.
 func (s *Store) Run(ctx context.Context) error {
-	recordsChanged, storesChanged := loop.NewSignal(), loop.NewSignal()
+	recordsChanged := loop.NewSignal()
 	recordsChanged.Notify() // the node may have taken long to start since Open
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return s.cfg.Plane.WatchAccess(ctx, recordsChanged.Notify) })
-	group.Go(func() error { return s.cfg.Plane.WatchStores(ctx, storesChanged.Notify) })
 	group.Go(func() error { return s.followRecords(ctx, recordsChanged) })
-	group.Go(func() error { return s.followUpgrade(ctx, storesChanged) })
 	return group.Wait()
 }
 

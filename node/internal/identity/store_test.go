@@ -77,7 +77,7 @@ func newCluster(t testing.TB, nodes int) *testCluster {
 		uuid := fmt.Sprint("s", i)
 		seed.Stores = append(seed.Stores, uuid)
 		c.configs = append(c.configs, Config{Plane: c.Plane(), ModeFile: &memoryFile{}, StoreUUID: uuid, WaitFor: func(string) {}, Logger: quiet})
-		c.register(t, i, control.AccessLevel)
+		c.register(t, i, fsm.MaxLevel)
 	}
 	must(t, c.Plane().Bootstrap(t.Context(), seed))
 	return c
@@ -322,21 +322,19 @@ func TestADamagedOrRolledBackModeFailsClosed(t *testing.T) {
 	}
 }
 
-func TestChangesAndSigningWaitUntilEveryNodeIsUpgraded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2)
-		c.register(t, 1, control.AccessLevel-1)
-		s := c.open(t, 0)
-		runUntilCleanup(t, s.Run)
-		wantRefusal(t, s.SetMode(t.Context(), access.Report), fsm.FailedPrecondition)
-		for _, level := range []uint32{control.AccessLevel - 1, control.AccessLevel, control.AccessLevel - 1, control.AccessLevel} {
-			c.register(t, 1, level)
-			if synctest.Wait(); (s.SigningKey() != nil) != (level == control.AccessLevel) {
-				t.Fatalf("with a node at level %d, the signing key has %d bytes", level, len(s.SigningKey()))
-			}
-		}
-		must(t, s.SetMode(t.Context(), access.Report))
+// Version 0.1.0 has no signing key, and its stores have their old records until they start with the new binary.
+func TestTheFirstUpgradedNodeCreatesTheSigningKey(t *testing.T) {
+	c := newCluster(t, 2)
+	c.register(t, 1, 1)
+	records, err := c.configs[0].Plane.ReadAccess(t.Context())
+	must(t, err)
+	_, err = c.configs[0].Plane.ChangeAccess(t.Context(), control.AccessChange{
+		Revision: records.Revision, Values: values{control.FoundersKey: nil},
 	})
+	must(t, err)
+	if s := c.open(t, 0); s.Mode() != access.Off || len(s.SigningKey()) != signingKeyBytes {
+		t.Errorf("the mode is %s, and the signing key has %d bytes", s.Mode(), len(s.SigningKey()))
+	}
 }
 
 func TestTheSigningKeySurvivesEncryptionAndRotationButNotALostSecret(t *testing.T) {

@@ -27,13 +27,10 @@ type Levels struct {
 	// Founding is set if this node has begun to form the cluster and has not finished, as hosted.LoadFounding reports. A new
 	// cluster has no upgrade to roll back, so it does not wait for After.
 	Founding bool
-	// Irreversible reports whether something else already rules out a rollback to a binary below control.AccessLevel, so that
-	// there is no reason to delay that level. Higher levels still wait for After.
-	Irreversible func() bool
-	Logger       *slog.Logger
-	Failures     *Failures
+	Logger   *slog.Logger
+	Failures *Failures
 
-	formed, raised atomic.Bool
+	formed atomic.Bool
 	// reached is a level that all replicas on this node have had.
 	reached atomic.Uint32
 	// common is the highest level that all stores support, and since is when Run first saw that.
@@ -50,10 +47,6 @@ const (
 
 // Forming reports whether the shards of a new cluster are still being raised to their first level.
 func (lv *Levels) Forming() bool { return lv.Founding && !lv.formed.Load() }
-
-// Raised reports whether a replica on this node has reached control.AccessLevel, which rules out a rollback to a binary that rejects
-// signed lease tokens.
-func (lv *Levels) Raised() bool { return lv.raised.Load() }
 
 // Reached reports whether all replicas on this node have reached a level. It reads no rows, and can lag by a few seconds.
 func (lv *Levels) Reached(level uint32) bool { return lv.reached.Load() >= level }
@@ -91,28 +84,15 @@ func (lv *Levels) check(ctx context.Context, replicas replicaLevels) {
 	if common := control.CommonLevel(stores); common != lv.common {
 		lv.common, lv.since = common, time.Now()
 	}
-	target := lv.target(lv.common, time.Since(lv.since))
-	for _, shard := range lv.raise(ctx, replicas, target) {
-		lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", target)
+	if time.Since(lv.since) < lv.After {
+		return
 	}
-}
-
-// target returns the level to raise shards to when every store has supported common for the given time, or 0 to wait.
-func (lv *Levels) target(common uint32, supported time.Duration) uint32 {
-	switch {
-	case supported >= lv.After:
-		return common
-	case lv.Irreversible():
-		return min(common, control.AccessLevel)
-	default:
-		return 0
+	for _, shard := range lv.raise(ctx, replicas, lv.common) {
+		lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", lv.common)
 	}
 }
 
 func (lv *Levels) noteRaised(replicas replicaLevels) {
-	if slices.ContainsFunc(replicas, func(r replicaLevel) bool { return r.level >= control.AccessLevel }) {
-		lv.raised.Store(true)
-	}
 	for replicas.allAt(lv.reached.Load() + 1) {
 		lv.reached.Add(1)
 	}

@@ -12,25 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
-func TestASecuredClusterCanRollBackToAReleaseThatAuthenticates(t *testing.T) {
-	const newest = control.AccessLevel + 1
-	for _, c := range []struct {
-		secured   bool
-		supported time.Duration
-		want      uint32
-	}{
-		{false, time.Minute, 0},
-		{true, time.Minute, control.AccessLevel},
-		{false, time.Hour, newest},
-		{true, time.Hour, newest},
-	} {
-		lv := &Levels{After: time.Hour, Irreversible: func() bool { return c.secured }}
-		if got := lv.target(newest, c.supported); got != c.want {
-			t.Errorf("%+v: got level %d", c, got)
-		}
-	}
-}
-
 // upgradedPlane has one store, which supports the newest level.
 type upgradedPlane struct{ control.Plane }
 
@@ -55,8 +36,7 @@ func TestTheWaitForALevelDoesNotRestartWithANewLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		proposed := &raiseRecorder{}
 		lv := &Levels{
-			Plane: upgradedPlane{}, Proposer: proposed, After: time.Hour, Irreversible: func() bool { return false },
-			Logger: slog.New(slog.DiscardHandler),
+			Plane: upgradedPlane{}, Proposer: proposed, After: time.Hour, Logger: slog.New(slog.DiscardHandler),
 		}
 		replicas := replicaLevels{{shard: 1, level: fsm.MaxLevel - 1}}
 		lv.check(t.Context(), replicas)
@@ -70,15 +50,6 @@ func TestTheWaitForALevelDoesNotRestartWithANewLeader(t *testing.T) {
 			t.Fatalf("proposed %v after the wait, want one raise", proposed.cmds)
 		}
 	})
-}
-
-func TestLeaseTokensMayBeSignedBeforeTheNewestLevel(t *testing.T) {
-	lv := &Levels{}
-	for _, level := range []uint32{control.AccessLevel - 1, control.AccessLevel} {
-		if lv.noteRaised(replicaLevels{{level: 1}, {level: level}}); lv.Raised() != (level == control.AccessLevel) {
-			t.Errorf("Raised is %t at level %d", lv.Raised(), level)
-		}
-	}
 }
 
 func TestALevelIsReachedOnceEveryLocalReplicaHasIt(t *testing.T) {

@@ -6,7 +6,6 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -355,8 +354,7 @@ func (m *Member) findMovedMembers(ctx context.Context, etcd *etcdplane.Server) {
 		}
 		var errs []error
 		for _, r := range s.own {
-			// Earlier releases do not report their address.
-			errs = append(errs, etcd.Redirect(r.res.GetStoreUuid(), peerURL(cmp.Or(r.res.GetAddress(), r.addr))))
+			errs = append(errs, etcd.Redirect(r.res.GetStoreUuid(), peerURL(r.res.GetAddress())))
 		}
 		if time.Since(logged) > waitLogEvery {
 			m.logger.Warn("waiting for a majority of the control plane's members; if nodes have moved, give their new addresses in --peers",

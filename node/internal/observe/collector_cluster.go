@@ -71,7 +71,6 @@ func (c *ClusterCollector) collectTraffic(out chan<- prometheus.Metric) {
 	counter(out, "carillon_forwarded_calls_failed_total", "Calls to other nodes that got no response.", float64(calls.CallsFailed))
 	counter(out, "carillon_forwarded_commands_total", "Commands forwarded to the nodes that lead their shards.", float64(calls.Commands))
 	counter(out, "carillon_forwarded_polls_total", "Claims forwarded to leaders on other nodes.", float64(calls.Polls))
-	counter(out, "carillon_relayed_polls_total", "Forwarded claims relayed through a third node because the leader was unreachable from this one.", float64(calls.Relayed))
 	counter(out, "carillon_forwarded_leases_total", "Leases obtained by forwarded claims.", float64(calls.Leases))
 	counter(out, "carillon_hints_received_total", "Hints received from other nodes that a queue has ready executions.", float64(calls.Hints))
 	counter(out, "carillon_hints_sent_total", "Hints sent to other nodes that a queue has ready executions.", float64(c.Gateway.HintsSent()))

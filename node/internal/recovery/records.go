@@ -168,7 +168,7 @@ func (c *Records) addConsumer(name string, value []byte) error {
 
 func readAutoSplit(ctx context.Context, p Reader) (map[string][]byte, error) {
 	r, err := p.GetAutoSplit(ctx)
-	if err != nil || r.Revision == 0 { // an older release can restore a backup without this kind
+	if err != nil || r.Revision == 0 {
 		return nil, err
 	}
 	value, err := json.Marshal(r.AutoSplitSettings)

@@ -184,13 +184,9 @@ func TestCallersNeverReachThePeerServices(t *testing.T) {
 	}
 }
 
-func TestNodeWithoutCertificateServesEarlierEtcdClientsAndTurnsCallersAway(t *testing.T) {
-	node, asNode := nodeCredentials()
+func TestNodeWithoutCertificateTurnsCallersAway(t *testing.T) {
+	node, _ := nodeCredentials()
 	shared := servePort(t, nil, false, 16, node)
-	// The etcd client of earlier releases sends no server name to an IP address, and offers only HTTP/2.
-	if got := fetch("https://"+shared, presenting(asNode.Certificates[0]), true); got != "peers HTTP/2.0 store" {
-		t.Errorf("an earlier node got %q", got)
-	}
 	for _, addr := range []string{shared, servePort(t, nil, false, 16, nil)} {
 		if got := fetch("https://"+addr, &tls.Config{}, false); !strings.Contains(got, http.ErrSchemeMismatch.Error()) {
 			t.Errorf("a caller got %q", got)

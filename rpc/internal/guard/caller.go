@@ -43,6 +43,8 @@ type Caller struct {
 	// leaseMAC and macInput are reused for all lease tokens of the call.
 	leaseMAC hash.Hash
 	macInput []byte
+	// hasSigningKey reports whether leaseMAC has the cluster's key.
+	hasSigningKey bool
 }
 
 type callerKey struct{}

@@ -24,7 +24,7 @@ var errToken = errors.New("malformed token")
 type LeaseToken struct {
 	Shard   uint32
 	Fencing uint64
-	// signature covers the execution's id and the fencing number. Version 0.1.0 neither issues nor accepts signed tokens.
+	// signature covers the execution's id and the fencing number. Only the tokens that version 0.1.0 has issued have none.
 	isSigned  bool
 	signature [signatureBytes]byte
 }

@@ -20,14 +20,11 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 )
 
-// SignLease signs a token for an execution, once the cluster has a key.
+// SignLease signs a token for an execution.
 func (c *Caller) SignLease(t LeaseToken, executionID string) LeaseToken {
 	if c.leaseMAC == nil {
 		key := c.guard.authenticator.SigningKey()
-		if key == nil {
-			return LeaseToken{Shard: t.Shard, Fencing: t.Fencing}
-		}
-		c.leaseMAC = hmac.New(sha256.New, key)
+		c.leaseMAC, c.hasSigningKey = hmac.New(sha256.New, key), key != nil
 	}
 	message := binary.BigEndian.AppendUint64(append(c.macInput[:0], "lease"...), t.Fencing)
 	message = append(message, executionID...)
@@ -39,11 +36,11 @@ func (c *Caller) SignLease(t LeaseToken, executionID string) LeaseToken {
 }
 
 // AcceptsLease reports whether a well-formed token may be used for an execution. Only enforce requires the signature, so that
-// leases from before an upgrade stay valid.
+// the unsigned leases of version 0.1.0 stay valid. A node without the key accepts no signature, because anyone could compute it.
 func (c *Caller) AcceptsLease(t LeaseToken, executionID string) bool {
 	if c.Mode != access.Off {
 		want := c.SignLease(t, executionID)
-		isGenuine := t.isSigned && want.isSigned && hmac.Equal(t.signature[:], want.signature[:])
+		isGenuine := t.isSigned && c.hasSigningKey && hmac.Equal(t.signature[:], want.signature[:])
 		if !isGenuine && c.deny(connect.NewError(connect.CodePermissionDenied, errToken)) != nil {
 			return false
 		}

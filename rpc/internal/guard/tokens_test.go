@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"log/slog"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -33,3 +34,13 @@ func FuzzSealedPageToken(f *testing.F) {
 type fixedKey struct{ Unguarded }
 
 func (fixedKey) SigningKey() []byte { return []byte("the signing key of this test") }
+
+func TestEnforceAcceptsOnlyLeasesThatWereSignedWithAKey(t *testing.T) {
+	for authenticator, want := range map[access.Authenticator]bool{fixedKey{}: true, Unguarded{}: false} {
+		c := &Caller{guard: New(authenticator, Unguarded{}, Unguarded{}, State{}, slog.Default()), Mode: access.Enforce}
+		token := c.SignLease(LeaseToken{Shard: 1, Fencing: 7}, "execution")
+		if got := c.AcceptsLease(token, "execution"); got != want {
+			t.Errorf("with the key %q, the token is accepted: %t", authenticator.SigningKey(), got)
+		}
+	}
+}

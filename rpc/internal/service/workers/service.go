@@ -102,7 +102,7 @@ func (s *Service) deliver(ctx context.Context, c *claim) (*carillonv1.ClaimRespo
 		s.Poller.Release(granted)
 		return nil, ctx.Err()
 	}
-	// Leaders keep within the limit, except those of an older version during a rolling upgrade.
+	// Each leader keeps within the limit, but a retried claim collects the leases of all its earlier tries.
 	if fit := fsm.LeasesWithin(granted, poll.MaxBytes); fit < len(granted) {
 		s.Poller.Release(granted[fit:])
 		granted = granted[:fit]

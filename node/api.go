@@ -34,7 +34,7 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 	authenticator := n.newAuthenticator(c)
 	failoverEpoch := n.failover.participant.Last().Epoch
 	options := rpc.Options{
-		Shards: r.gateway, Proposer: r.gateway, Poller: r.gateway, Admitter: m.admission, Tasks: m.tasks, Clock: c.clock,
+		Shards: r.gateway, Proposer: r.gateway, Poller: r.gateway.Poller, Admitter: m.admission, Tasks: m.tasks, Clock: c.clock,
 		Queues: m.settings, Pauses: m.settings, Tenants: m.tenants, Operator: a.operator, Verifier: a.verifier, Status: a.status,
 
 		Logger: n.logger, Metrics: c.metrics, TracerProvider: n.cfg.TracerProvider, CountLogLines: c.metrics.CountLogLines,

@@ -5,12 +5,12 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/throughput"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
-	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -99,20 +99,14 @@ func (h shardHost) Now() int64 { return h.local.Clock.Now() }
 
 func (h shardHost) MayFire() bool { return h.local.Clock.MayFire() }
 
-func (h shardHost) proposal(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) replica.Proposal {
-	return replica.Proposal{Shard: shard, Command: cmd, Relaxed: h.clock.Relaxed(cmd), Done: done}
-}
-
 // dispatchHost implements dispatch.Host.
 type dispatchHost struct{ shardHost }
 
-func (h dispatchHost) ProposeAll(all []dispatch.Proposal) {
-	proposals := make([]replica.Proposal, len(all))
-	for i, p := range all {
-		proposals[i] = h.proposal(p.Shard, p.Command, p.Done)
-		proposals[i].Last = true
+func (h dispatchHost) ProposeAll(all []shard.Command) {
+	for i := range all {
+		all[i].Relaxed, all[i].Last = h.clock.Relaxed(all[i].Command), true
 	}
-	h.local.Host.ProposeAll(proposals)
+	h.local.Host.ProposeAll(all)
 }
 
 func (h dispatchHost) Rows(shard uint32) dispatch.Rows {
@@ -130,8 +124,8 @@ func (h dispatchHost) ShardOf(tenant, jobID string) uint32 {
 // expandHost implements expand.Host.
 type expandHost struct{ shardHost }
 
-func (h expandHost) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
-	h.local.Host.ProposeAll([]replica.Proposal{h.proposal(shard, cmd, done)})
+func (h expandHost) Propose(shardID uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+	h.local.Host.ProposeAll([]shard.Command{{Shard: shardID, Command: cmd, Relaxed: h.clock.Relaxed(cmd), Done: done}})
 }
 
 func (h expandHost) Rows(shard uint32) expand.Rows { return store.NewReader(h.local.Engine, shard) }

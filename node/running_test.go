@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/expand"
@@ -43,7 +44,7 @@ func TestWorkIsNotSettledWhenAClaimComesMeanwhile(t *testing.T) {
 		t.Fatalf("without a claim: %+v, %v", work, err)
 	}
 	r.work.Permits = onPermitRequest(func() { // called between the two idle checks
-		if _, _, err := d.Begin(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second}); err != nil {
+		if _, _, err := d.Begin(backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second}); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -63,7 +64,7 @@ func (f onPermitRequest) Ask(context.Context) *dispatch.Asking {
 // emptyHost has shards without rows, and a clock that does not move.
 type emptyHost struct{ engine store.Engine }
 
-func (emptyHost) ProposeAll([]dispatch.Proposal)    {}
+func (emptyHost) ProposeAll([]shard.Command)        {}
 func (h emptyHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.engine, shard) }
 func (emptyHost) ShardOf(_, _ string) uint32        { return 0 }
 func (emptyHost) Now() int64                        { return 1_800_000_000_000 }

@@ -218,7 +218,7 @@ func TestAWaitingClaimGetsTheWorkOfAChild(t *testing.T) {
 	var claim sync.WaitGroup
 	claim.Go(func() {
 		poll := backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"default"}, Max: 1, Wait: 5 * time.Minute, FirstTry: true}
-		if leases, err := n.gateway.Poll(t.Context(), poll); err != nil || len(leases) != 1 {
+		if leases, err := n.gateway.Poller.Poll(t.Context(), poll); err != nil || len(leases) != 1 {
 			t.Errorf("the claim got %v, %v", leases, err)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 
@@ -227,7 +228,7 @@ func (s *script) gang(most int, outcome storagev1.Outcome) *gang {
 		for _, shard := range s.shardIDs() {
 			if at := s.leader(shard); at != nil {
 				s.asks++
-				req := dispatch.PollRequest{
+				req := backend.PollRequest{
 					ClaimID: fmt.Sprint("gang-", s.asks), Worker: "gang", Queues: []string{"q0"}, Max: most, Wait: 20 * time.Millisecond,
 				}
 				at.spawn(func() {

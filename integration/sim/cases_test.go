@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/node/replica"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -102,16 +102,16 @@ func TestCaseW5CreateMadeAgain(t *testing.T) {
 	play(t, 10, func(s *script) {
 		item := s.definition("j", s.due())
 		longLease(item)
-		shard := s.shardOf(item.Tenant, item.JobId)
-		leader := s.leader(shard)
-		leader.core.Propose(replica.Proposal{Shard: shard, Done: func(fsm.Result, error) {}, Command: &storagev1.Command{
+		shardID := s.shardOf(item.Tenant, item.JobId)
+		leader := s.leader(shardID)
+		leader.core.Propose(shard.Command{Shard: shardID, Done: func(fsm.Result, error) {}, Command: &storagev1.Command{
 			CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{item.CloneVT()}},
 		}})
 		leader.poke()
-		s.until("it is made", func() bool { return s.model.shards[shard].jobs["j"] != nil })
+		s.until("it is made", func() bool { return s.model.shards[shardID].jobs["j"] != nil })
 		again := func(when string) {
 			s.t.Helper()
-			if r := s.made(item); r.Refusal != nil || !r.Duplicate || r.Incarnation != s.model.shards[shard].jobs["j"].incarnation {
+			if r := s.made(item); r.Refusal != nil || !r.Duplicate || r.Incarnation != s.model.shards[shardID].jobs["j"].incarnation {
 				s.t.Errorf("%s: %+v", when, r)
 			}
 			other := item.CloneVT()
@@ -121,11 +121,11 @@ func TestCaseW5CreateMadeAgain(t *testing.T) {
 			}
 		}
 		again("at any node")
-		s.crashLeader(shard)
+		s.crashLeader(shardID)
 		again("after a failover")
 		s.succeeded(s.lease("a"))
 		again("after its end")
-		if n := len(s.model.shards[shard].executions); n != 1 || s.report.Counts[Created] != 1 {
+		if n := len(s.model.shards[shardID].executions); n != 1 || s.report.Counts[Created] != 1 {
 			s.t.Errorf("%d jobs were made, with %d executions", s.report.Counts[Created], n)
 		}
 	})
@@ -161,7 +161,7 @@ func TestCaseW11ClaimMadeAgain(t *testing.T) {
 	play(t, 10, func(s *script) {
 		j := s.create("j", s.due(), longLease)
 		k := claim{id: "c", worker: "a", queues: []string{"q0"}, max: 5}
-		req := dispatch.PollRequest{ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: 1}
+		req := backend.PollRequest{ClaimID: k.id, Worker: k.worker, Queues: k.queues, Max: k.max, Wait: 1}
 		var first []*storagev1.Execution
 		s.until("it is leased", func() bool {
 			if s.report.Counts[Leased] == 0 {

@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/tuning"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -165,7 +167,7 @@ func (d *dispatcher) load() {
 }
 
 // poll is dispatch.Dispatcher.Poll for a task: it blocks in virtual time, using the dispatcher's step API.
-func (d *dispatcher) poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (d *dispatcher) poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	c := d.n.c
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -217,7 +219,7 @@ func (d *dispatcher) poll(ctx context.Context, req dispatch.PollRequest) ([]*sto
 }
 
 // piggyback lets commands wait for the next tick. It checks L4: they wait no longer than that, except for a busy replica loop.
-func (d *dispatcher) piggyback(proposals []dispatch.Proposal) {
+func (d *dispatcher) piggyback(proposals []shard.Command) {
 	first := proposals[0].Command
 	d.delayed[first] = true
 	d.real.Piggyback(proposals)
@@ -269,7 +271,7 @@ func (d *dispatcher) countLeasedAtCreate(earlier []*storagev1.Command, leases []
 }
 
 // countFullDueSet counts an advance that names its timers while the shard has more due jobs than may wait.
-func (d *dispatcher) countFullDueSet(p dispatch.Proposal) {
+func (d *dispatcher) countFullDueSet(p shard.Command) {
 	if d.maxTimers > 0 && len(p.Command.Advance.Timers) > 0 && int(d.real.Deferred()[p.Shard])*len(d.n.leaderships) > d.maxTimers {
 		d.n.c.count(dueSetFull)
 	}
@@ -278,7 +280,7 @@ func (d *dispatcher) countFullDueSet(p dispatch.Proposal) {
 // host gives the real dispatcher the node's replicas and clock.
 type host struct{ d *dispatcher }
 
-func (h host) ProposeAll(all []dispatch.Proposal) {
+func (h host) ProposeAll(all []shard.Command) {
 	d := h.d
 	for _, p := range all {
 		delete(d.delayed, p.Command)
@@ -293,7 +295,7 @@ func (h host) ProposeAll(all []dispatch.Proposal) {
 			d.imitateOldRelease(&p)
 		}
 		d.inFlight++
-		d.n.submit(replica.Proposal{Shard: p.Shard, Command: p.Command, Last: true}, func(r fsm.Result, err error) {
+		d.n.submit(shard.Command{Shard: p.Shard, Command: p.Command, Last: true}, func(r fsm.Result, err error) {
 			if d.inFlight--; !d.current() {
 				return
 			}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/tuning"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/expand"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
@@ -130,12 +131,12 @@ func (l *leadership) propose(cmd *storagev1.Command, done func(fsm.Result, error
 
 // propose proposes one of the leader's own commands. Only commands about time zone data and outdated figures may be rejected, unless the
 // shard is sealed. If the node restarts in the meantime, the outcome is unknown.
-func (n *node) propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
-	n.submit(replica.Proposal{Shard: shard, Command: cmd}, done)
+func (n *node) propose(shardID uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+	n.submit(shard.Command{Shard: shardID, Command: cmd}, done)
 }
 
 // submit is propose for a proposal with options.
-func (n *node) submit(p replica.Proposal, done func(fsm.Result, error)) {
+func (n *node) submit(p shard.Command, done func(fsm.Result, error)) {
 	life, shard, cmd := n.life, p.Shard, p.Command
 	p.Done = func(r fsm.Result, err error) {
 		if n.life != life {

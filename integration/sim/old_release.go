@@ -2,7 +2,7 @@ package sim
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,7 +34,7 @@ func (c *cluster) playOldRelease() {
 
 // imitateOldRelease sometimes makes an advance lease jobs itself, as leaders did before claims could pick timers. Their worker never
 // reports. The dispatcher does not learn of those leases, so it is then replaced.
-func (d *dispatcher) imitateOldRelease(p *dispatch.Proposal) {
+func (d *dispatcher) imitateOldRelease(p *shard.Command) {
 	c, done := d.n.c, p.Done
 	if !c.runsOldRelease() || c.rng.IntN(4) != 0 {
 		return

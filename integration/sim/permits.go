@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
-	"github.com/carillon-scheduler/carillon/node/replica"
 )
 
 // asker requests the permits that a node's shards lack, one request at a time, with the core of the real implementation. Its
@@ -84,7 +84,7 @@ func (a *asker) askAfter(last *dispatch.Asking, left time.Duration) {
 }
 
 // say sends a permit message to its shard's leader, or sometimes to a former leader, and passes the result to answer.
-func (a *asker) say(w dispatch.Word, answer func(fsm.Result)) {
+func (a *asker) say(w shard.Command, answer func(fsm.Result)) {
 	to := a.n.c.leader(w.Shard)
 	if a.n.c.chance(8) {
 		to = a.n.c.crew.leader(w.Shard)
@@ -96,7 +96,7 @@ func (a *asker) say(w dispatch.Word, answer func(fsm.Result)) {
 	net := &a.n.c.net
 	net.word(a.n, to, func() {
 		cmd := w.Command.CloneVT()
-		to.core.Propose(replica.Proposal{Shard: w.Shard, Command: cmd, Done: func(r fsm.Result, err error) {
+		to.core.Propose(shard.Command{Shard: w.Shard, Command: cmd, Done: func(r fsm.Result, err error) {
 			if to.up() {
 				to.c.checks.acknowledged(to, w.Shard, cmd, r, err)
 			}

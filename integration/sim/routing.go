@@ -9,7 +9,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/server/tuning"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/node/route"
 
@@ -194,11 +193,12 @@ func (n *node) sendHint(store string, queues []string) {
 // local gives package route the node's replicas and dispatcher. Its methods are called from tasks.
 type local struct{ n *node }
 
-var _ route.Piggybacker = local{}
-
-func (l local) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+func (l local) Propose(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome {
 	n := l.n
-	return l.submit(ctx, cmds, func(proposals []dispatch.Proposal) {
+	if canWait {
+		return l.submit(ctx, cmds, n.dispatcher.piggyback)
+	}
+	return l.submit(ctx, cmds, func(proposals []shard.Command) {
 		if polled, d := backend.ConcurrentPoll(ctx), n.dispatcher; polled != nil {
 			release := d.real.HoldForPoll(proposals)
 			d.look()
@@ -209,7 +209,7 @@ func (l local) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcom
 			return
 		}
 		for _, p := range proposals {
-			n.core.Propose(replica.Proposal{Shard: p.Shard, Command: p.Command, Done: func(r fsm.Result, err error) {
+			n.core.Propose(shard.Command{Shard: p.Shard, Command: p.Command, Done: func(r fsm.Result, err error) {
 				if n.up() {
 					n.c.checks.acknowledged(n, p.Shard, p.Command, r, err)
 				}
@@ -219,17 +219,13 @@ func (l local) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcom
 	})
 }
 
-func (l local) Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome {
-	return l.submit(ctx, cmds, l.n.dispatcher.piggyback)
-}
-
 // submit passes the commands to propose, and waits for their outcomes until ctx ends.
-func (l local) submit(ctx context.Context, cmds []shard.Command, propose func([]dispatch.Proposal)) []shard.Outcome {
+func (l local) submit(ctx context.Context, cmds []shard.Command, propose func([]shard.Command)) []shard.Outcome {
 	n, pending := l.n, len(cmds)
 	outcomes := slices.Repeat([]shard.Outcome{{Err: replica.ErrAmbiguous}}, len(cmds))
-	proposals := make([]dispatch.Proposal, len(cmds))
+	proposals := make([]shard.Command, len(cmds))
 	for i, cmd := range cmds {
-		proposals[i] = dispatch.Proposal{Shard: cmd.Shard, Command: cmd.Command, Done: func(r fsm.Result, err error) {
+		proposals[i] = shard.Command{Shard: cmd.Shard, Command: cmd.Command, Done: func(r fsm.Result, err error) {
 			outcomes[i] = shard.Outcome{Result: r, Err: err}
 			pending--
 		}}
@@ -240,7 +236,7 @@ func (l local) submit(ctx context.Context, cmds []shard.Command, propose func([]
 	return slices.Clone(outcomes) // Late results must not change what the caller got.
 }
 
-func (l local) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (l local) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	return l.n.dispatcher.poll(ctx, req)
 }
 

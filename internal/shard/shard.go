@@ -33,10 +33,22 @@ type Viewer interface {
 	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
 }
 
-// Command is a command and the shard it is for.
+// Command is a command on its way to a shard's log. The caller of a Proposer sets only Shard and Command. The other fields belong to
+// the node that leads the shard, and are not sent between nodes.
 type Command struct {
-	Shard   uint32
+	Shard uint32
+	// Relaxed means that the result is not reported outside the process. If the replica is its group's only member,
+	// the entry may then be applied before it is durable. It becomes durable with the store's next sync.
+	Relaxed bool
+	// Last puts a command that is not sheddable behind the other commands of its entry, so that it sees their changes.
+	// Such a Claim is exempt from the limits of the mailbox and the queues, so the caller must bound those that it proposes.
+	Last bool
+	// Command must not be modified once it has been proposed.
 	Command *storagev1.Command
+	// Encoded is the encoding of Command, if it is already known.
+	Encoded []byte
+	// Done is called exactly once with the outcome.
+	Done func(fsm.Result, error)
 }
 
 // Outcome is the result or error of one command, as Proposer.Do would return them.

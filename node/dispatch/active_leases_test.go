@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
@@ -70,7 +71,7 @@ func TestAPollEndsInDoubtWithItsLeadership(t *testing.T) {
 				w.turn.Store(int64(4 * time.Second))
 				ended := make(chan error)
 				go func() {
-					_, err := w.d.Poll(t.Context(), dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute})
+					_, err := w.d.Poll(t.Context(), backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute})
 					ended <- err
 				}()
 				time.Sleep(2 * time.Second)

@@ -3,13 +3,10 @@ package dispatch
 import (
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
-	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/tally"
 )
 
 type (
-	// PollRequest asks for up to Max executions of Queues, waiting up to Wait for the first. See [polls.Request].
-	PollRequest = polls.Request
 	// Shares defines how a queue's executions are shared among its priorities.
 	Shares = fair.Shares
 	// Party identifies a tenant or, if Key is set, one of the tenant's fairness keys in a queue.
@@ -18,8 +15,6 @@ type (
 	Want = permits.Want
 	// Asking is one permit exchange. See [permits.Asking].
 	Asking = permits.Asking
-	// Word is a command addressed to a shard, which may be led by any node.
-	Word = permits.Word
 )
 
 // DefaultShares gives each priority about one and a half times the share of the one below.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
@@ -49,7 +50,7 @@ func BenchmarkLeases(b *testing.B) {
 			for worker := range 4 {
 				workers.Go(func() {
 					for i := 0; left.Load() > 0; i++ {
-						got, err := w.d.Poll(ctx, dispatch.PollRequest{
+						got, err := w.d.Poll(ctx, backend.PollRequest{
 							ClaimID: fmt.Sprint(worker, "-", i), Worker: "w", Queues: []string{"q"}, Max: 1000, Wait: 50 * time.Millisecond,
 						})
 						if err != nil {
@@ -86,7 +87,7 @@ func BenchmarkPollOfNothing(b *testing.B) {
 	for w.d.Ready() != nil {
 		time.Sleep(time.Millisecond)
 	}
-	req := dispatch.PollRequest{ClaimID: "a-claim-of-some-length-0123456789", Worker: "w", Queues: []string{"a", "b"}, Max: 100}
+	req := backend.PollRequest{ClaimID: "a-claim-of-some-length-0123456789", Worker: "w", Queues: []string{"a", "b"}, Max: 100}
 	b.ReportAllocs()
 	for b.Loop() {
 		if got, err := w.d.Poll(ctx, req); len(got) > 0 || err != nil {

@@ -9,14 +9,15 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 const largePayload = 250 << 10
 
-func limitedPoll(claim string, maxBytes int) dispatch.PollRequest {
-	return dispatch.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: 1000, MaxBytes: maxBytes, Wait: 5 * time.Second}
+func limitedPoll(claim string, maxBytes int) backend.PollRequest {
+	return backend.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: 1000, MaxBytes: maxBytes, Wait: 5 * time.Second}
 }
 
 func idsOf(leases []*storagev1.Execution) (ids []string) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -26,7 +27,7 @@ func loaded(t testing.TB, shards int) *Dispatcher {
 
 // arrive adds a waiting poll.
 func (d *Dispatcher) arrive(t testing.TB, claimID string, most int, queues ...string) {
-	req := &PollRequest{ClaimID: claimID, Worker: "w", Queues: queues, Max: most, Wait: time.Minute}
+	req := &backend.PollRequest{ClaimID: claimID, Worker: "w", Queues: queues, Max: most, Wait: time.Minute}
 	if _, err := d.enter(req, 0, true); err != nil {
 		t.Fatal(err)
 	}
@@ -205,11 +206,11 @@ func TestABusyShardHoldsUpItsOwnQueueOnly(t *testing.T) {
 	}
 	now := time.Now()
 	busy.round = &round{shard: busy, began: now}
-	both, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"a", "b"}, Max: 1, Wait: time.Minute}, 0, true)
+	both, err := d.enter(&backend.PollRequest{ClaimID: "1", Queues: []string{"a", "b"}, Max: 1, Wait: time.Minute}, 0, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	only, err := d.enter(&PollRequest{ClaimID: "2", Queues: []string{"b"}, Max: 1, Wait: time.Minute}, 0, true)
+	only, err := d.enter(&backend.PollRequest{ClaimID: "2", Queues: []string{"b"}, Max: 1, Wait: time.Minute}, 0, true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,7 +237,7 @@ func TestABusyShardWithSomethingFarOlderIsWaitedForAWhile(t *testing.T) {
 		busy.round = &round{shard: busy, began: now.Add(-c.busy)}
 		m.add(readyRef(t, "q", "t", "", "young"))
 		busy.index.Add(new(readyRefAt(t, "q", "t", c.key, "old", 1-c.leadMS)))
-		p, err := d.enter(&PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
+		p, err := d.enter(&backend.PollRequest{ClaimID: "1", Queues: []string{"q"}, Max: 1, Wait: time.Minute}, 0, true)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Errors returned by Poll.
@@ -58,8 +58,8 @@ type Rows interface {
 type Host interface {
 	// ProposeAll submits the commands to their shards' logs as one batch. The entries' timestamps must be no earlier
 	// than Now at the time of the call. It must not block. Each Done is called exactly once: on the replica loop's
-	// goroutine, or on the caller's if the command is rejected immediately.
-	ProposeAll([]Proposal)
+	// goroutine, or on the caller's if the command is rejected immediately. It may modify the slice.
+	ProposeAll([]sharding.Command)
 	// Rows returns a reader of the shard's committed rows. It must reflect every entry that has been passed to Applied.
 	Rows(shard uint32) Rows
 	// ShardOf returns the shard of a job.
@@ -68,13 +68,6 @@ type Host interface {
 	Now() int64
 	// MayFire returns false while the clock guard has suspended firing.
 	MayFire() bool
-}
-
-// Proposal is a command to append to a shard's log. See Host.ProposeAll.
-type Proposal struct {
-	Shard   uint32
-	Command *storagev1.Command
-	Done    func(fsm.Result, error)
 }
 
 // Config configures a Dispatcher. A zero field selects its default.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -28,7 +29,7 @@ func (w *world) flood(n int, turn time.Duration) {
 // take is a worker of queue q, and of others, that claims so many times in a row.
 func (w *world) take(times, each int, pause time.Duration, others ...string) {
 	for range times {
-		w.pollFor(dispatch.PollRequest{ClaimID: rand.Text(), Worker: "w", Queues: append(others, "q"), Max: each, Wait: time.Minute})
+		w.pollFor(backend.PollRequest{ClaimID: rand.Text(), Worker: "w", Queues: append(others, "q"), Max: each, Wait: time.Minute})
 		time.Sleep(pause)
 	}
 }
@@ -88,7 +89,7 @@ func TestCongestionOfAQueueHoldsUpNoOther(t *testing.T) {
 		var worker sync.WaitGroup
 		defer worker.Wait()
 		worker.Go(func() { w.take(16, 1000, 0) })
-		got := w.pollFor(dispatch.PollRequest{ClaimID: "o", Worker: "o", Queues: []string{"other"}, Max: 1, Wait: time.Minute})
+		got := w.pollFor(backend.PollRequest{ClaimID: "o", Worker: "o", Queues: []string{"other"}, Max: 1, Wait: time.Minute})
 		if len(got) != 1 {
 			t.Fatalf("got %v", ids(got))
 		}
@@ -122,7 +123,7 @@ func TestABacklogIsAnOverrunOnlyIfWorkersWaitForTheNode(t *testing.T) {
 // latenessOf has a worker of these queues claim until it has a job, and says how late that is.
 func (w *world) latenessOf(id string, each int, queues ...string) time.Duration {
 	for i := 0; ; i++ {
-		got := w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint("l", i), Worker: "w", Queues: queues, Max: each, Wait: time.Minute})
+		got := w.pollFor(backend.PollRequest{ClaimID: fmt.Sprint("l", i), Worker: "w", Queues: queues, Max: each, Wait: time.Minute})
 		for _, e := range got {
 			if e.JobId == id {
 				return late(e)
@@ -168,7 +169,7 @@ func TestAPollForLessThanIsDueGetsTheOldestOfAnyOfItsQueues(t *testing.T) {
 			jobs[i].queue = queues[i%2]
 		}
 		w.create(jobs...)
-		got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: queues, Max: 4, Wait: time.Minute})
+		got := w.pollFor(backend.PollRequest{ClaimID: "c", Worker: "w", Queues: queues, Max: 4, Wait: time.Minute})
 		if n := w.readyRows.Load(); len(got) != 4 || n > 0 {
 			t.Errorf("got %v; %d ready rows were written", ids(got), n)
 		}

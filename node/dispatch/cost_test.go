@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
@@ -108,7 +109,7 @@ func (n *countingNode) step() {
 // run completes that many jobs, in claims of 500.
 func (n *countingNode) run(jobs int, queues []string) {
 	for claim := 0; jobs > 0; claim++ {
-		request := dispatch.PollRequest{ClaimID: fmt.Sprint(claim), Worker: "w", Queues: queues, Max: min(jobs, 500), Wait: time.Hour}
+		request := backend.PollRequest{ClaimID: fmt.Sprint(claim), Worker: "w", Queues: queues, Max: min(jobs, 500), Wait: time.Hour}
 		leases, waiter, err := n.d.Begin(request)
 		if err != nil {
 			n.t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -54,7 +55,7 @@ func (w *world) workOn(queues []string, n int) (started []*storagev1.Execution, 
 	for worker, queue := range queues {
 		workers.Go(func() {
 			for claim := 0; goesOn(); claim++ {
-				req := dispatch.PollRequest{ClaimID: fmt.Sprint(worker, "-", claim), Worker: "w", Queues: []string{queue}, Max: 1, Wait: time.Second}
+				req := backend.PollRequest{ClaimID: fmt.Sprint(worker, "-", claim), Worker: "w", Queues: []string{queue}, Max: 1, Wait: time.Second}
 				for _, e := range w.pollFor(req) {
 					mu.Lock()
 					started = append(started, e)
@@ -261,7 +262,7 @@ func TestATenantIsThrottledInAllItsQueues(t *testing.T) {
 		w.create(slices.Concat(numbered(5, job{id: "q", tenant: "a"}), numbered(5, job{id: "r", tenant: "a", queue: "r"}))...)
 		time.Sleep(time.Second)
 		w.ask()
-		if got := w.pollFor(dispatch.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q", "r"}, Max: 10, Wait: time.Second}); len(got) != 1 || w.d.Stats().PassedOver != 0 {
+		if got := w.pollFor(backend.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q", "r"}, Max: 10, Wait: time.Second}); len(got) != 1 || w.d.Stats().PassedOver != 0 {
 			t.Errorf("%v are leased, %d picks were passed over", ids(got), w.d.Stats().PassedOver)
 		}
 	})

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/tuning"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -86,10 +88,10 @@ func (l *leader) OnEstablished(shard uint32, term uint64) { l.d.Takeover(shard, 
 func (l *leader) OnApplied(shard uint32, e *fsm.Effects)  { l.d.Applied(shard, e) }
 func (l *leader) OnStepDown(shard uint32)                 { l.d.StepDown(shard) }
 
-func (l *leader) ProposeAll(all []dispatch.Proposal) {
-	var proposals []replica.Proposal
+func (l *leader) ProposeAll(all []shard.Command) {
+	var proposals []shard.Command
 	for _, p := range all {
-		proposals = append(proposals, replica.Proposal{Shard: p.Shard, Command: p.Command, Done: p.Done, Last: true})
+		proposals = append(proposals, shard.Command{Shard: p.Shard, Command: p.Command, Done: p.Done, Last: true})
 	}
 	l.host.ProposeAll(proposals)
 }
@@ -153,7 +155,7 @@ func (l *leader) create(delayMS int64, ids ...string) {
 func (l *leader) poll(claim string, n int, wait time.Duration) <-chan []*storagev1.Execution {
 	got := make(chan []*storagev1.Execution, 1)
 	go func() {
-		leases, _ := l.d.Poll(l.t.Context(), dispatch.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: n, Wait: wait})
+		leases, _ := l.d.Poll(l.t.Context(), backend.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: n, Wait: wait})
 		got <- leases
 	}()
 	synctest.Wait()
@@ -195,7 +197,7 @@ func TestAnIdleWorkersCompletionSharesTheEntryOfTheNextCreate(t *testing.T) {
 	onLeader(t, time.Millisecond, func(l *leader) {
 		leases := l.poll("1", 1, time.Minute)
 		l.create(0, "a")
-		l.d.Piggyback([]dispatch.Proposal{{Shard: 1, Command: completionOf((<-leases)[0]), Done: func(fsm.Result, error) {}}})
+		l.d.Piggyback([]shard.Command{{Shard: 1, Command: completionOf((<-leases)[0]), Done: func(fsm.Result, error) {}}})
 		l.poll("2", 1, time.Minute)
 		time.Sleep(tick - time.Millisecond)
 		l.create(0, "b")

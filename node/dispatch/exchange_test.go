@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -15,7 +15,7 @@ func TestAnExchangeTakesOneEntryAndNoTick(t *testing.T) {
 			time.Sleep(time.Second)
 			before, began, done := w.entries.Load(), time.Now(), make(chan error, 1)
 			item := &storagev1.Completion{ExecutionId: fsm.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
-			release := w.d.HoldForPoll([]dispatch.Proposal{{
+			release := w.d.HoldForPoll([]shard.Command{{
 				Command: &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}},
 				Done:    func(_ fsm.Result, err error) { done <- err },
 			}})

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -267,7 +268,7 @@ func TestQueuesOfAPollAlternate(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		var got []*storagev1.Execution
 		for i := range 10 {
-			got = append(got, w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint("c", i), Worker: "w", Queues: []string{"old", "new"}, Max: 20})...)
+			got = append(got, w.pollFor(backend.PollRequest{ClaimID: fmt.Sprint("c", i), Worker: "w", Queues: []string{"old", "new"}, Max: 20})...)
 		}
 		checkShares(t, countBy(got, queueOf), map[string]int{"old": 1, "new": 1})
 	})
@@ -293,7 +294,7 @@ func TestQueuesShareAPollByWeight(t *testing.T) {
 				backlog(w, take, "a", "b", "c")
 				var got []*storagev1.Execution
 				for i := 0; len(got) < take; i++ {
-					leases := w.pollFor(dispatch.PollRequest{
+					leases := w.pollFor(backend.PollRequest{
 						ClaimID: fmt.Sprint("p", i), Worker: "w", Queues: []string{"c", "b", "a"}, Weights: map[string]uint32{"a": 5, "b": 2}, Max: most,
 					})
 					if n := countBy(leases, queueOf); most == 8 && (n["a"] < 2 || n["a"] > 6) {
@@ -328,7 +329,7 @@ func TestWorkersWeighTheSameQueuesAsTheyLike(t *testing.T) {
 				if i == 0 {
 					own.got = map[string]int{}
 				}
-				for queue, n := range countBy(w.pollFor(dispatch.PollRequest{
+				for queue, n := range countBy(w.pollFor(backend.PollRequest{
 					ClaimID: fmt.Sprint(k, "-", i), Worker: "w", Queues: own.queues, Weights: own.weights, Max: 4,
 				}), queueOf) {
 					own.got[queue] += n
@@ -349,7 +350,7 @@ func TestANewlyActiveQueueGetsOnlyItsShare(t *testing.T) {
 			var got []*storagev1.Execution
 			for range polls {
 				number++
-				got = append(got, w.pollFor(dispatch.PollRequest{
+				got = append(got, w.pollFor(backend.PollRequest{
 					ClaimID: fmt.Sprint(number), Worker: "w", Queues: []string{"a", "b"}, Weights: map[string]uint32{"b": 3}, Max: 10,
 				})...)
 			}

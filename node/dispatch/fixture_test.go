@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -28,7 +29,7 @@ func newFixtureWith(t testing.TB, cfg Config) *fixture {
 	return m
 }
 
-func (*fixture) ProposeAll([]Proposal)         {}
+func (*fixture) ProposeAll([]sharding.Command) {}
 func (*fixture) ShardOf(string, string) uint32 { return 0 }
 func (*fixture) Now() int64                    { return 0 }
 func (*fixture) MayFire() bool                 { return true }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -20,7 +21,7 @@ func TestLeasesThatAnotherCallOfTheClaimHasAreNotGivenBack(t *testing.T) {
 	for range 20 { // what a call notices first, its end or the leases, is chance
 		for _, retryGone := range []bool{false, true} {
 			m := newFixture(t)
-			req := PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute}
+			req := backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute}
 			var p *polls.Poll
 			m.d.mu.Lock()
 			for range 2 {
@@ -64,7 +65,7 @@ func TestACallCannotGiveBackWhatAnotherHas(t *testing.T) {
 		"retried later": {retries: true},
 	} {
 		m := newFixture(t)
-		req := PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute}
+		req := backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute}
 		m.d.mu.Lock()
 		p, err := m.d.enter(&req, 0, true)
 		if err == nil && c.joins {
@@ -137,7 +138,7 @@ func TestATakeoverLeavesAWaitingPollWhatItHas(t *testing.T) {
 			l.rows[string(fsm.LeasedKey(e.Fencing))] = value
 		}
 		d.mu.Lock()
-		p, err := d.enter(&PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: c.most, Wait: time.Minute}, 0, true)
+		p, err := d.enter(&backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: c.most, Wait: time.Minute}, 0, true)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -115,7 +116,7 @@ func TestSmallPollsFromAfarDrainABacklog(t *testing.T) {
 		time.Sleep(time.Second)
 		taken := make(chan int, 1000)
 		o.then = func(_ string, queues []string) {
-			taken <- len(w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint(time.Now()), Worker: "w", Queues: queues, Max: 1}))
+			taken <- len(w.pollFor(backend.PollRequest{ClaimID: fmt.Sprint(time.Now()), Worker: "w", Queues: queues, Max: 1}))
 		}
 		w.d.SetInterest("n2", []string{"q"})
 		began := time.Now()
@@ -139,7 +140,7 @@ func TestAPollThatGotNothingIsNoNews(t *testing.T) {
 		polls.Go(func() { w.poll("c", 1, time.Minute) })
 		synctest.Wait()
 		o.then = func(_ string, queues []string) {
-			if got := w.pollFor(dispatch.PollRequest{ClaimID: "far", Worker: "w", Queues: queues, Max: 1}); len(got) > 0 {
+			if got := w.pollFor(backend.PollRequest{ClaimID: "far", Worker: "w", Queues: queues, Max: 1}); len(got) > 0 {
 				t.Errorf("got %v", ids(got))
 			}
 		}
@@ -160,7 +161,7 @@ func TestDueTimersMeetThePollThatTheHintBrings(t *testing.T) {
 	inWorld(t, 4, o.config(), func(t *testing.T, w *world) {
 		o.then = func(_ string, queues []string) {
 			time.Sleep(2 * turn)
-			got := w.pollFor(dispatch.PollRequest{ClaimID: "far", Worker: "w", Queues: queues, Max: 10})
+			got := w.pollFor(backend.PollRequest{ClaimID: "far", Worker: "w", Queues: queues, Max: 10})
 			if len(got) != 1 || late(got[0]) > 3*turn+turnTime {
 				t.Errorf("got %v, late by %v", ids(got), late(got[0]))
 			}

@@ -16,6 +16,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
@@ -77,7 +79,7 @@ func (h *host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Resul
 	h.signal()
 }
 
-func (h *host) ProposeAll(all []dispatch.Proposal) {
+func (h *host) ProposeAll(all []shard.Command) {
 	h.mu.Lock()
 	for _, p := range all {
 		h.mailbox = append(h.mailbox, proposed{p.Shard, p.Command, p.Done})
@@ -409,10 +411,10 @@ func numbered(n int, like job) []job {
 // poll polls queue q.
 func (w *world) poll(claim string, n int, wait time.Duration) []*storagev1.Execution {
 	w.t.Helper()
-	return w.pollFor(dispatch.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: n, Wait: wait})
+	return w.pollFor(backend.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: n, Wait: wait})
 }
 
-func (w *world) pollFor(req dispatch.PollRequest) []*storagev1.Execution {
+func (w *world) pollFor(req backend.PollRequest) []*storagev1.Execution {
 	w.t.Helper()
 	leases, err := w.d.Poll(w.t.Context(), req)
 	if err != nil {

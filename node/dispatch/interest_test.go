@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
 
@@ -25,7 +26,7 @@ func TestInterestIsWhatHungryPollsWaitFor(t *testing.T) {
 		var polls sync.WaitGroup
 		poll := func(claim string, n int, wait time.Duration, queues ...string) {
 			polls.Go(func() {
-				w.pollFor(dispatch.PollRequest{ClaimID: claim, Worker: "w", Queues: queues, Max: n, Wait: wait})
+				w.pollFor(backend.PollRequest{ClaimID: claim, Worker: "w", Queues: queues, Max: n, Wait: wait})
 			})
 			synctest.Wait()
 		}
@@ -90,7 +91,7 @@ func TestChangesOfInterestAreGathered(t *testing.T) {
 		var polls sync.WaitGroup
 		for i := range 50 {
 			polls.Go(func() {
-				w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint(i), Worker: "w", Queues: []string{fmt.Sprint("q", i)}, Max: 1, Wait: time.Second})
+				w.pollFor(backend.PollRequest{ClaimID: fmt.Sprint(i), Worker: "w", Queues: []string{fmt.Sprint("q", i)}, Max: 1, Wait: time.Second})
 			})
 			time.Sleep(time.Millisecond)
 			w.d.Interest()
@@ -118,7 +119,7 @@ func TestAskingForNothingIsCheap(t *testing.T) {
 		before := w.d.Stats().Plans
 		for range 2000 {
 			began := time.Now()
-			got := w.pollFor(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"idle"}, Max: 1, CanWait: true})
+			got := w.pollFor(backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"idle"}, Max: 1, CanWait: true})
 			if len(got) > 0 || time.Since(began) > 0 {
 				t.Fatalf("got %v after %v", ids(got), time.Since(began))
 			}

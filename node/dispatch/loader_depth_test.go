@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -81,7 +82,7 @@ func TestAQueueWithoutWorkersKeepsNobodyOut(t *testing.T) {
 	if m.d.Offers([]string{"live"}) == nil {
 		t.Errorf("nothing of queue live is offered; memory %d of %d", m.d.Stats().ReadyInMemory, m.d.cfg.MaxReady)
 	}
-	if _, err := m.d.enter(&PollRequest{ClaimID: "1", Queues: []string{"dead"}, Max: 1}, 0, true); err != nil {
+	if _, err := m.d.enter(&backend.PollRequest{ClaimID: "1", Queues: []string{"dead"}, Max: 1}, 0, true); err != nil {
 		t.Fatal(err)
 	}
 	m.d.loadAll(t)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 )
@@ -89,7 +90,7 @@ func (w *world) drain(t *testing.T, workers, size, n int) (polls int, latest tim
 	for worker := range workers {
 		group.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {
-				req := dispatch.PollRequest{
+				req := backend.PollRequest{
 					ClaimID: fmt.Sprint(worker, "-", i), Worker: "w", Queues: []string{"q"}, Max: size, Wait: time.Minute,
 				}
 				got, err := w.d.Poll(ctx, req)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -127,7 +128,7 @@ func TestThrottledWorkDoesNotHideOtherWork(t *testing.T) {
 					t.Fatalf("%d run, want one of each of 300 keys", len(got))
 				}
 				w.create(job{id: "other", queue: "other"})
-				if len(w.pollFor(dispatch.PollRequest{ClaimID: "o", Worker: "w", Queues: []string{"other"}, Max: 1, Wait: 100 * time.Millisecond})) != 1 {
+				if len(w.pollFor(backend.PollRequest{ClaimID: "o", Worker: "w", Queues: []string{"other"}, Max: 1, Wait: 100 * time.Millisecond})) != 1 {
 					t.Error("another queue waits")
 				}
 				w.complete(got[150])

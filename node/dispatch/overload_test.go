@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -54,7 +55,7 @@ type modelledNode struct {
 	*world
 	began, clock time.Time
 	slowdown     int
-	request      dispatch.PollRequest
+	request      backend.PollRequest
 	waiters      []*dispatch.Waiter
 	// The next permit exchange is askingRest after askedAt.
 	askedAt    time.Time
@@ -81,7 +82,7 @@ type shardFlow struct {
 func (o overload) start(t *testing.T, burst, perSecond, seconds int, others ...job) *modelledNode {
 	n := &modelledNode{
 		clock: time.Unix(1_700_000_000, 0), waiters: make([]*dispatch.Waiter, o.claims),
-		request:      dispatch.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
+		request:      backend.PollRequest{Worker: "w", Max: o.each, Wait: time.Hour},
 		latenessByID: map[string]time.Duration{}, latenessByTenant: map[string]time.Duration{},
 		startedByTenant: map[string]int{}, latest: map[shardFlow]*storagev1.Execution{},
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 )
 
@@ -12,7 +13,7 @@ const maxPiggybacked = 1024
 
 // piggybacked holds commands that wait to share a commit with other work.
 type piggybacked struct {
-	proposals []Proposal
+	proposals []sharding.Command
 	// until is when they are proposed even if there has been no other entry.
 	until time.Time
 	// expectedAt is when a plan last saw the create of a job to run now.
@@ -20,10 +21,10 @@ type piggybacked struct {
 }
 
 func (p *piggybacked) has(shard uint32) bool {
-	return slices.ContainsFunc(p.proposals, func(one Proposal) bool { return one.Shard == shard })
+	return slices.ContainsFunc(p.proposals, func(one sharding.Command) bool { return one.Shard == shard })
 }
 
-func (p *piggybacked) take() (proposals []Proposal) {
+func (p *piggybacked) take() (proposals []sharding.Command) {
 	proposals, p.proposals = p.proposals, nil
 	return proposals
 }
@@ -32,7 +33,7 @@ func (p *piggybacked) take() (proposals []Proposal) {
 // a tick, or a job to run now has arrived within Config.Tick, the commands wait for at most a tick for the next entries, and
 // share their messages and syncs. Otherwise they are proposed at once. They never wait in a shard where they could free the permit of
 // a limit or where a caller may be waiting for a result (see NoteRead), or if a workflow, a sequence or a parent is waiting for them.
-func (d *Dispatcher) Piggyback(proposals []Proposal) {
+func (d *Dispatcher) Piggyback(proposals []sharding.Command) {
 	if !d.holdForTick(proposals, d.host.Now()) {
 		d.host.ProposeAll(proposals)
 	}
@@ -55,7 +56,7 @@ func (d *Dispatcher) NoteRead(shardID uint32) {
 }
 
 // holdForTick keeps the proposals for a later plan, and reports whether it did.
-func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
+func (d *Dispatcher) holdForTick(proposals []sharding.Command, nowMS int64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p := &d.piggybacked
@@ -64,7 +65,7 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 		return sh.ready && (sh.timers.Due() > 0 || d.timers.ticker.TickOf(sh.timers.NextMS()) <= nowMS+period.Milliseconds())
 	}
 	now := d.cfg.Clock()
-	isUrgent := func(one Proposal) bool {
+	isUrgent := func(one sharding.Command) bool {
 		sh := d.shards.byID[one.Shard]
 		return sh == nil || !sh.ready || sh.permits.RunsLimitedWork() || now.Sub(sh.readAt) < timing.ReaderMemory ||
 			slices.ContainsFunc(one.Command.GetCompletions().GetItems(), sh.leases.IsAwaited)
@@ -74,7 +75,7 @@ func (d *Dispatcher) holdForTick(proposals []Proposal, nowMS int64) bool {
 }
 
 // hold keeps the proposals if there is room, and reports whether it did. The first ones set the deadline.
-func (d *Dispatcher) hold(proposals []Proposal, until time.Time) bool {
+func (d *Dispatcher) hold(proposals []sharding.Command, until time.Time) bool {
 	p := &d.piggybacked
 	if d.stopped || len(p.proposals)+len(proposals) > maxPiggybacked {
 		return false
@@ -88,7 +89,7 @@ func (d *Dispatcher) hold(proposals []Proposal, until time.Time) bool {
 }
 
 // takePiggybacked returns the waiting commands if there is a commit to share or their time is up.
-func (pl *plan) takePiggybacked(hasCommit bool) []Proposal {
+func (pl *plan) takePiggybacked(hasCommit bool) []sharding.Command {
 	p := &pl.d.piggybacked
 	if len(p.proposals) > 0 && !hasCommit && pl.WaitsUntil(p.until) {
 		return nil
@@ -99,15 +100,15 @@ func (pl *plan) takePiggybacked(hasCommit bool) []Proposal {
 // HoldForPoll is Piggyback for commands that arrive together with a non-blocking poll. They wait for the entry that serves the poll,
 // even on an idle node, where proposing them first would make the poll wait for a second commit. The caller must call release when the
 // poll has ended, which proposes them if no entry has taken them.
-func (d *Dispatcher) HoldForPoll(proposals []Proposal) (release func()) {
+func (d *Dispatcher) HoldForPoll(proposals []sharding.Command) (release func()) {
 	if !d.holdForPoll(proposals) {
 		d.propose(proposals)
 		return func() {}
 	}
 	return func() {
-		var waiting []Proposal
+		var waiting []sharding.Command
 		d.mu.Lock()
-		if slices.ContainsFunc(d.piggybacked.proposals, func(p Proposal) bool { return p.Command == proposals[0].Command }) {
+		if slices.ContainsFunc(d.piggybacked.proposals, func(p sharding.Command) bool { return p.Command == proposals[0].Command }) {
 			waiting = d.piggybacked.take()
 		}
 		d.mu.Unlock()
@@ -115,9 +116,9 @@ func (d *Dispatcher) HoldForPoll(proposals []Proposal) (release func()) {
 	}
 }
 
-func (d *Dispatcher) holdForPoll(proposals []Proposal) bool {
+func (d *Dispatcher) holdForPoll(proposals []sharding.Command) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	isNotLed := func(one Proposal) bool { return d.shards.byID[one.Shard] == nil }
+	isNotLed := func(one sharding.Command) bool { return d.shards.byID[one.Shard] == nil }
 	return len(proposals) > 0 && !slices.ContainsFunc(proposals, isNotLed) && d.hold(proposals, d.cfg.Clock().Add(d.cfg.Tick))
 }

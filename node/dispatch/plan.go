@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
@@ -42,7 +43,7 @@ type plan struct {
 }
 
 // plan makes one plan; see PlanEntries for next. It returns the commands to propose and how long to sleep afterwards.
-func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) ([]Proposal, time.Duration) {
+func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) ([]sharding.Command, time.Duration) {
 	nowMS, mayFire := d.host.Now(), d.host.MayFire()
 	d.mu.Lock()
 	defer d.mu.Unlock()

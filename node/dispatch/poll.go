@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func validate(r *PollRequest) error {
+func validate(r *backend.PollRequest) error {
 	switch {
 	case r.ClaimID == "":
 		return fmt.Errorf("%w: no claim id", ErrInvalidPoll)
@@ -33,7 +34,7 @@ func validate(r *PollRequest) error {
 // If ctx is done before the leases are returned, they are released without counting as attempts and Poll returns ctx's
 // error. With ErrInDoubt, Poll also returns the leases that are known. The executions are shared and must not be
 // modified.
-func (d *Dispatcher) Poll(ctx context.Context, req PollRequest) ([]*storagev1.Execution, error) {
+func (d *Dispatcher) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -45,7 +46,7 @@ func (d *Dispatcher) Poll(ctx context.Context, req PollRequest) ([]*storagev1.Ex
 }
 
 // begin returns either an immediate result or a poll to wait for. It may change req.Wait, which is how long to wait.
-func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *polls.Poll, error) {
+func (d *Dispatcher) begin(req *backend.PollRequest) ([]*storagev1.Execution, *polls.Poll, error) {
 	if err := validate(req); err != nil {
 		return nil, nil, err
 	}
@@ -72,7 +73,7 @@ func (d *Dispatcher) begin(req *PollRequest) ([]*storagev1.Execution, *polls.Pol
 
 // enter joins the waiting poll with the same claim id, or adds a new one. It returns nil if the dispatcher is stopped,
 // or if the request is non-blocking and there is no work for it.
-func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*polls.Poll, error) {
+func (d *Dispatcher) enter(req *backend.PollRequest, nowMS int64, mayFire bool) (*polls.Poll, error) {
 	if d.stopped {
 		return nil, nil
 	}
@@ -98,7 +99,7 @@ func (d *Dispatcher) enter(req *PollRequest, nowMS int64, mayFire bool) (*polls.
 }
 
 // hasWorkFor reports whether a non-blocking poll might get a lease immediately.
-func (d *Dispatcher) hasWorkFor(req *PollRequest, nowMS int64, now time.Time) bool {
+func (d *Dispatcher) hasWorkFor(req *backend.PollRequest, nowMS int64, now time.Time) bool {
 	if !req.CanWait {
 		d.timers.ticker.Hurry(nowMS)
 	}
@@ -113,7 +114,7 @@ func (d *Dispatcher) hasWorkFor(req *PollRequest, nowMS int64, now time.Time) bo
 }
 
 // wait blocks until the poll completes, its wait expires or ctx is done.
-func (d *Dispatcher) wait(ctx context.Context, p *polls.Poll, req *PollRequest) ([]*storagev1.Execution, error) {
+func (d *Dispatcher) wait(ctx context.Context, p *polls.Poll, req *backend.PollRequest) ([]*storagev1.Execution, error) {
 	timer := time.NewTimer(req.Wait)
 	defer timer.Stop()
 	select {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -100,14 +101,14 @@ func TestPollEndsWithNothingWhenItsWaitIsOver(t *testing.T) {
 
 func TestPollRefusesWhatBreaksLimits(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{MaxPolls: 1}, func(t *testing.T, w *world) {
-		good := dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second}
-		for name, change := range map[string]func(*dispatch.PollRequest){
-			"no claim id": func(r *dispatch.PollRequest) { r.ClaimID = "" },
-			"max 0":       func(r *dispatch.PollRequest) { r.Max = 0 },
-			"max 1001":    func(r *dispatch.PollRequest) { r.Max = 1001 },
-			"no queue":    func(r *dispatch.PollRequest) { r.Queues = nil },
-			"lease -1":    func(r *dispatch.PollRequest) { r.LeaseMS = -1 },
-			"101 queues":  func(r *dispatch.PollRequest) { r.Queues = make([]string, 101) },
+		good := backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second}
+		for name, change := range map[string]func(*backend.PollRequest){
+			"no claim id": func(r *backend.PollRequest) { r.ClaimID = "" },
+			"max 0":       func(r *backend.PollRequest) { r.Max = 0 },
+			"max 1001":    func(r *backend.PollRequest) { r.Max = 1001 },
+			"no queue":    func(r *backend.PollRequest) { r.Queues = nil },
+			"lease -1":    func(r *backend.PollRequest) { r.LeaseMS = -1 },
+			"101 queues":  func(r *backend.PollRequest) { r.Queues = make([]string, 101) },
 		} {
 			req := good
 			change(&req)
@@ -135,7 +136,7 @@ func TestAMalformedPollEndsWithoutBlockingOthers(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		var polls sync.WaitGroup
 		polls.Go(func() {
-			bad := dispatch.PollRequest{ClaimID: "bad", Worker: "w", Queues: []string{"q"}, Max: 1, LeaseMS: 1 << 60, Wait: time.Minute}
+			bad := backend.PollRequest{ClaimID: "bad", Worker: "w", Queues: []string{"q"}, Max: 1, LeaseMS: 1 << 60, Wait: time.Minute}
 			if got := w.pollFor(bad); len(got) != 0 {
 				t.Errorf("the malformed wish got %v", ids(got))
 			}
@@ -203,7 +204,7 @@ func TestW11_RetryTakesOverWhenTheFirstCallWasCancelledInFlight(t *testing.T) {
 		ctx, cancel := context.WithCancel(w.t.Context())
 		var first sync.WaitGroup
 		first.Go(func() {
-			req := dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute}
+			req := backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute}
 			if _, err := w.d.Poll(ctx, req); !errors.Is(err, context.Canceled) {
 				t.Errorf("the cancelled call: %v", err)
 			}
@@ -232,7 +233,7 @@ func TestCallerThatVanishesGivesItsLeasesBackUncounted(t *testing.T) {
 		ctx, cancel := context.WithCancel(w.t.Context())
 		var first sync.WaitGroup
 		first.Go(func() {
-			req := dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute}
+			req := backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 5, Wait: time.Minute}
 			if _, err := w.d.Poll(ctx, req); !errors.Is(err, context.Canceled) {
 				t.Errorf("the cancelled call: %v", err)
 			}
@@ -302,7 +303,7 @@ func TestIdlePollsCostNothing(t *testing.T) {
 		var polls sync.WaitGroup
 		for i := range 10_000 {
 			polls.Go(func() {
-				req := dispatch.PollRequest{ClaimID: fmt.Sprint(i), Worker: "w", Queues: []string{"idle"}, Max: 1, Wait: time.Hour}
+				req := backend.PollRequest{ClaimID: fmt.Sprint(i), Worker: "w", Queues: []string{"idle"}, Max: 1, Wait: time.Hour}
 				if _, err := w.d.Poll(ctx, req); !errors.Is(err, context.Canceled) {
 					t.Errorf("poll %d: %v", i, err)
 				}
@@ -328,7 +329,7 @@ func TestIdlePollsCostNothing(t *testing.T) {
 func TestAHurryLosesNothing(t *testing.T) {
 	inWorld(t, 1, dispatch.Config{}, func(t *testing.T, w *world) {
 		hurry := make(chan struct{})
-		req := dispatch.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute, Hurry: hurry}
+		req := backend.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Minute, Hurry: hurry}
 		began := time.Now()
 		time.AfterFunc(time.Second, func() { close(hurry) })
 		if got := w.pollFor(req); len(got) != 0 || time.Since(began) != time.Second {

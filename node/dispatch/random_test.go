@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -156,7 +157,7 @@ func (c *chaos) disturb() {
 // work polls until ctx ends.
 func (c *chaos) work(ctx context.Context, worker int, random *rand.Rand) {
 	for i := 0; ctx.Err() == nil; i++ {
-		req := dispatch.PollRequest{
+		req := backend.PollRequest{
 			ClaimID: fmt.Sprint(worker, "-", i), Worker: fmt.Sprint(worker), Max: 1 + random.IntN(40),
 			Queues: [][]string{{"q0"}, {"q1"}, {"q0", "q1"}}[random.IntN(3)],
 			Wait:   time.Duration(random.IntN(1000)) * time.Millisecond,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -36,7 +37,7 @@ func TestPollGetsOnlyTheQueuesItNames(t *testing.T) {
 		for _, queue := range []string{"a", "b", "c"} {
 			w.create(numbered(4, job{id: queue, queue: queue, in: time.Second})...)
 		}
-		req := dispatch.PollRequest{ClaimID: "1", Worker: "w", Queues: []string{"b", "a", "b"}, Max: 100, Wait: time.Minute}
+		req := backend.PollRequest{ClaimID: "1", Worker: "w", Queues: []string{"b", "a", "b"}, Max: 100, Wait: time.Minute}
 		got := w.pollFor(req)
 		time.Sleep(time.Second)
 		req.ClaimID, req.Wait = "2", 0

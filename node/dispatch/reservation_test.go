@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -93,7 +94,7 @@ func TestAStartIsReservedForWorkersThatSeldomPoll(t *testing.T) {
 		worker.Go(func() {
 			for claim := range 20 {
 				time.Sleep(3 * time.Second)
-				leases := w.pollFor(dispatch.PollRequest{ClaimID: fmt.Sprint("slow", claim), Worker: "w", Queues: []string{"slow"}, Max: 1, Wait: time.Second})
+				leases := w.pollFor(backend.PollRequest{ClaimID: fmt.Sprint("slow", claim), Worker: "w", Queues: []string{"slow"}, Max: 1, Wait: time.Second})
 				slow = append(slow, leases...)
 				w.complete(leases...)
 			}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timers"
@@ -48,9 +49,9 @@ func (r *round) claim(p *polls.Poll) *claim {
 }
 
 // proposals builds the commands of a round.
-func (d *Dispatcher) proposals(r *round) (list []Proposal) {
+func (d *Dispatcher) proposals(r *round) (list []sharding.Command) {
 	add := func(cmd *storagev1.Command, done func(fsm.Result, error)) {
-		list = append(list, Proposal{r.shard.id, cmd, done})
+		list = append(list, sharding.Command{Shard: r.shard.id, Command: cmd, Done: done})
 	}
 	if len(r.releases) > 0 {
 		add(&storagev1.Command{Completions: &storagev1.Completions{Items: r.releases}},

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	sharding "github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/polls"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -48,7 +50,7 @@ func (d *Dispatcher) notify() {
 func (d *Dispatcher) PlanWanted() <-chan struct{} { return d.wakePlanner }
 
 // propose submits proposals, if there are any. The caller must not hold the lock.
-func (d *Dispatcher) propose(proposals []Proposal) {
+func (d *Dispatcher) propose(proposals []sharding.Command) {
 	if len(proposals) > 0 {
 		d.host.ProposeAll(proposals)
 	}
@@ -85,7 +87,7 @@ type Waiter struct {
 
 // Begin is the form of Poll for callers that cannot block. It returns either an immediate result or a Waiter. The
 // caller must call the Waiter's Expire method when req.Wait has elapsed.
-func (d *Dispatcher) Begin(req PollRequest) ([]*storagev1.Execution, *Waiter, error) {
+func (d *Dispatcher) Begin(req backend.PollRequest) ([]*storagev1.Execution, *Waiter, error) {
 	leases, p, err := d.begin(&req)
 	if p == nil {
 		return leases, nil, err

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -47,7 +48,7 @@ func (s *stepped) settle() (sleep time.Duration) {
 
 // begin begins a poll that is to wait.
 func (s *stepped) begin(claim string, n int) *dispatch.Waiter {
-	leases, w, err := s.d.Begin(dispatch.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: n, Wait: time.Second})
+	leases, w, err := s.d.Begin(backend.PollRequest{ClaimID: claim, Worker: "w", Queues: []string{"q"}, Max: n, Wait: time.Second})
 	if err != nil || leases != nil || w == nil {
 		s.t.Fatalf("poll %s: %v, %v, %v", claim, leases, w, err)
 	}
@@ -96,7 +97,7 @@ func TestSteppingOnAManualClock(t *testing.T) {
 	if !over || len(got) != 1 {
 		t.Fatalf("due: %v, %v", got, over)
 	}
-	again, _, err := s.d.Begin(dispatch.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second})
+	again, _, err := s.d.Begin(backend.PollRequest{ClaimID: "c", Worker: "w", Queues: []string{"q"}, Max: 1, Wait: time.Second})
 	if err != nil || len(again) != 1 || again[0].Fencing != got[0].Fencing || fsm.ExecutionID(again[0]) != fsm.ExecutionID(got[0]) {
 		t.Errorf("the claim again: %v, %v", again, err)
 	}

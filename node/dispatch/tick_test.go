@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -112,7 +114,7 @@ func TestAJobToRunNowDoesNotWaitForATick(t *testing.T) {
 func TestOnlyAClaimThatDoesNotWaitFiresAheadOfTheTick(t *testing.T) {
 	ticking(t, []time.Duration{3 * time.Millisecond}, func(t *testing.T, w *world, _ *storagev1.Execution) {
 		time.Sleep(5 * time.Millisecond)
-		if got := w.pollFor(dispatch.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q"}, Max: 1, CanWait: true}); len(got) != 0 {
+		if got := w.pollFor(backend.PollRequest{ClaimID: "a", Worker: "w", Queues: []string{"q"}, Max: 1, CanWait: true}); len(got) != 0 {
 			t.Errorf("a claim that can wait got %d leases", len(got))
 		}
 		if got := w.poll("b", 1, 0); len(got) != 1 {
@@ -125,7 +127,7 @@ func TestOnlyAClaimThatDoesNotWaitFiresAheadOfTheTick(t *testing.T) {
 func (w *world) piggyback(lease *storagev1.Execution) <-chan time.Duration {
 	took, began := make(chan time.Duration, 1), time.Now()
 	item := &storagev1.Completion{ExecutionId: fsm.ExecutionID(lease), Fencing: lease.Fencing, Outcome: storagev1.Outcome_OUTCOME_SUCCEEDED}
-	w.d.Piggyback([]dispatch.Proposal{{
+	w.d.Piggyback([]shard.Command{{
 		Command: &storagev1.Command{Completions: &storagev1.Completions{Items: []*storagev1.Completion{item}}},
 		Done: func(result fsm.Result, err error) {
 			if err != nil || result.Items[0].Refusal != nil {

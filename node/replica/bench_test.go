@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -156,8 +157,8 @@ func BenchmarkTurn(b *testing.B) {
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		cmd := request(fmt.Sprint(i))
-		for shard := uint32(1); shard <= benchShards; shard++ {
-			core.Propose(Proposal{Shard: shard, Command: cmd, Done: done})
+		for shardID := uint32(1); shardID <= benchShards; shardID++ {
+			core.Propose(shard.Command{Shard: shardID, Command: cmd, Done: done})
 		}
 		turn()
 	}

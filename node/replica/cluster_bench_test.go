@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -74,10 +75,10 @@ func BenchmarkReplicate(b *testing.B) {
 			done, before := 0, cpu(b)
 			b.ResetTimer()
 			for n := 0; n < b.N; {
-				for shard := uint32(1); shard <= 16; shard++ {
+				for shardID := uint32(1); shardID <= 16; shardID++ {
 					for range size {
 						n++
-						cores[shard%3].Propose(Proposal{Shard: shard, Command: request(pad), Done: func(_ fsm.Result, err error) {
+						cores[shardID%3].Propose(shard.Command{Shard: shardID, Command: request(pad), Done: func(_ fsm.Result, err error) {
 							if err == nil {
 								done++
 							}

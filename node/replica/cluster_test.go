@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -201,17 +202,17 @@ func (c *cluster) member(name string) *member {
 	return nil
 }
 
-func (c *cluster) propose(m *member, shard uint32) {
+func (c *cluster) propose(m *member, shardID uint32) {
 	c.next++
 	id := fmt.Sprintf("request-%06d", c.next)
-	m.core.Propose(Proposal{Shard: shard, Command: request(id), Done: func(r fsm.Result, err error) {
+	m.core.Propose(shard.Command{Shard: shardID, Command: request(id), Done: func(r fsm.Result, err error) {
 		if err != nil || r.Refusal != nil {
 			return
 		}
-		c.acked[id] = shard
-		c.newest[shard] = max(c.newest[shard], uint64(r.Fired))
+		c.acked[id] = shardID
+		c.newest[shardID] = max(c.newest[shardID], uint64(r.Fired))
 		if len(c.acked)%8 == 0 {
-			c.checks.majority(c, m, shard, id)
+			c.checks.majority(c, m, shardID, id)
 		}
 	}})
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/store"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -89,12 +90,12 @@ func (l *life) restart(left disk) error {
 }
 
 // propose proposes a request. The outcome of a relaxed one is not recorded.
-func (l *life) propose(shard uint32, relaxed bool) {
+func (l *life) propose(shardID uint32, relaxed bool) {
 	l.next++
 	id := fmt.Sprintf("%d-%d", l.crashes, l.next)
-	l.core.Propose(Proposal{Shard: shard, Command: request(id), Relaxed: relaxed, Done: func(r fsm.Result, err error) {
+	l.core.Propose(shard.Command{Shard: shardID, Command: request(id), Relaxed: relaxed, Done: func(r fsm.Result, err error) {
 		if err == nil && r.Refusal == nil && !relaxed {
-			l.acked[id] = shard
+			l.acked[id] = shardID
 		}
 	}})
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -19,7 +20,7 @@ func raiseToMaxLevel() *storagev1.Command {
 func (s *solo) do(cmd *storagev1.Command) fsm.Result {
 	s.t.Helper()
 	var result fsm.Result
-	s.core.Propose(Proposal{Shard: 1, Command: cmd, Done: func(r fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 1, Command: cmd, Done: func(r fsm.Result, err error) {
 		if err != nil {
 			s.t.Error(err)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 	"golang.org/x/sync/errgroup"
 
@@ -156,13 +157,13 @@ func NewHost(cfg HostConfig, engine store.Engine, replicas []ReplicaState) (*Hos
 // done is called exactly once with the outcome. It normally runs on the loop goroutine and must not block. If the
 // mailbox is full (ErrOverloaded) or Run has ended (ErrStopped), it runs on the caller's goroutine before Propose
 // returns.
-func (h *Host) Propose(shard uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
-	h.ProposeAll([]Proposal{{Shard: shard, Command: cmd, Done: done}})
+func (h *Host) Propose(shardID uint32, cmd *storagev1.Command, done func(fsm.Result, error)) {
+	h.ProposeAll([]shard.Command{{Shard: shardID, Command: cmd, Done: done}})
 }
 
 // ProposeAll is like Propose for several commands. They reach the loop together, so that those for one shard can share
 // an entry. ProposeAll sets each proposal's Encoded field.
-func (h *Host) ProposeAll(ps []Proposal) {
+func (h *Host) ProposeAll(ps []shard.Command) {
 	for i := range ps {
 		// Encoding here keeps that work off the loop. If it fails, the loop tries again and rejects the command.
 		ps[i].Encoded, _ = ps[i].Command.MarshalVT()

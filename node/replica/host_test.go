@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
@@ -339,7 +340,7 @@ func TestThreeHostsServeOneShard(t *testing.T) {
 // If a claim were refused, the smaller advance of the same round could lease later jobs of its flow.
 func TestAPlannedClaimIsNotRefusedForOverload(t *testing.T) {
 	for _, isPlanned := range []bool{false, true} {
-		claim := Proposal{Shard: 1, Command: &storagev1.Command{Claim: &storagev1.Claim{}}, Encoded: []byte{0}, Last: isPlanned}
+		claim := shard.Command{Shard: 1, Command: &storagev1.Command{Claim: &storagev1.Claim{}}, Encoded: []byte{0}, Last: isPlanned}
 		mail := newMailbox()
 		mail.bytes = maxMailBytes
 		if refused, _ := mail.propose(claim); (len(refused) == 0) != isPlanned {

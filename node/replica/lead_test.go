@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -94,7 +95,7 @@ func (s *solo) tick(n int) {
 
 // propose notes the outcome as "id: result".
 func (s *solo) propose(id string) {
-	s.core.Propose(Proposal{Shard: 1, Command: request(id), Done: func(r fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 1, Command: request(id), Done: func(r fsm.Result, err error) {
 		outcome := fmt.Sprint(r.Fired)
 		if err != nil {
 			outcome = err.Error()
@@ -237,10 +238,10 @@ func TestQueueIsBounded(t *testing.T) {
 	}
 	s.settle()
 	s.wantGot("c: "+ErrOverloaded.Error(), "a: 1", "b: 2")
-	s.core.Propose(Proposal{Shard: 1, Command: request(string(make([]byte, MaxCommandBytes))), Done: func(_ fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 1, Command: request(string(make([]byte, MaxCommandBytes))), Done: func(_ fsm.Result, err error) {
 		s.got = append(s.got, err.Error())
 	}})
-	s.core.Propose(Proposal{Shard: 2, Command: request("x"), Done: func(_ fsm.Result, err error) {
+	s.core.Propose(shard.Command{Shard: 2, Command: request("x"), Done: func(_ fsm.Result, err error) {
 		s.got = append(s.got, err.Error())
 	}})
 	s.settle()
@@ -284,7 +285,7 @@ func TestSomePicksOfEachStreamAreReadAhead(t *testing.T) {
 	for i := range prefetchStride {
 		claim.Claim.Picks = append(claim.Claim.Picks, pick("a", fmt.Sprint(i+2)))
 	}
-	s.core.Propose(Proposal{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
+	s.core.Propose(shard.Command{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
 	s.turn()
 	s.wantGot() // nothing is applied yet
 	if want := []string{"1/" + string(pick("a", "1")), "1/" + string(pick("b", "1")), "1/" + string(pick("a", "33"))}; !slices.Equal(read, want) {
@@ -296,7 +297,7 @@ func TestTheIDsOfNewJobsAreLookedUpWhileTheirEntryWaits(t *testing.T) {
 	s := newSolo(t, nil).established()
 	create := request("create")
 	create.CreateJobs = &storagev1.CreateJobs{Items: []*storagev1.CreateJob{{Tenant: "t", JobId: "a"}, {Tenant: "t", JobId: "b"}}}
-	s.core.Propose(Proposal{Shard: 1, Command: create, Done: func(fsm.Result, error) {}})
+	s.core.Propose(shard.Command{Shard: 1, Command: create, Done: func(fsm.Result, error) {}})
 	s.turn()
 	rows := s.core.replicas.byID[1].rows
 	before := rows.Counters().Gets
@@ -317,7 +318,7 @@ func TestPickedRecurringJobsAreReadWhileTheirEntryWaits(t *testing.T) {
 		rows.Set(key, []byte("q"))
 		claim.Claim.Picks = append(claim.Claim.Picks, key)
 	}
-	s.core.Propose(Proposal{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
+	s.core.Propose(shard.Command{Shard: 1, Command: claim, Done: func(fsm.Result, error) {}})
 	s.turn()
 	if !s.core.CheckNewIDs() || !rows.Holds(fsm.JobKey("t", "7")) {
 		t.Error("a picked job has not been read")

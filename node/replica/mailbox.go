@@ -1,6 +1,10 @@
 package replica
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/carillon-scheduler/carillon/internal/shard"
+)
 
 // These limits keep the mailbox from growing without bound while the loop is stalled.
 const (
@@ -19,7 +23,7 @@ type mailbox struct {
 
 	mu        sync.Mutex
 	closed    bool
-	proposals []Proposal
+	proposals []shard.Command
 	bytes     int
 	calls     []func(*Core)
 	// frames and reads count the elements of calls that deliver a peer's frame and that request a read, respectively.
@@ -27,7 +31,7 @@ type mailbox struct {
 	// shed counts the proposals that were rejected because the mailbox was full.
 	shed uint64
 	// spareProposals and spareCalls are drained slices kept for reuse.
-	spareProposals []Proposal
+	spareProposals []shard.Command
 	spareCalls     []func(*Core)
 }
 
@@ -35,14 +39,14 @@ func newMailbox() *mailbox { return &mailbox{wake: make(chan struct{}, 1)} }
 
 // propose queues ps together, so that the next turn sees all of them, and returns those that did not fit. ok is false
 // once the mailbox is closed.
-func (m *mailbox) propose(ps ...Proposal) (overloaded []Proposal, ok bool) {
+func (m *mailbox) propose(ps ...shard.Command) (overloaded []shard.Command, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
 		return nil, false
 	}
 	for _, p := range ps {
-		if m.bytes+len(p.Encoded) > maxMailBytes && !p.isPlannedClaim() {
+		if m.bytes+len(p.Encoded) > maxMailBytes && !isPlannedClaim(p) {
 			overloaded = append(overloaded, p)
 			m.shed++
 			continue

@@ -3,6 +3,7 @@ package replica
 import (
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,7 +19,7 @@ type Planner interface {
 
 // isPlannedClaim reports whether p is a claim from the Planner. It is never refused for overload, because a smaller command that follows it
 // could then lease later jobs first. The planner bounds its claims to one entry's worth for each shard.
-func (p Proposal) isPlannedClaim() bool { return p.Last && p.Command.GetClaim() != nil }
+func isPlannedClaim(p shard.Command) bool { return p.Last && p.Command.GetClaim() != nil }
 
 // NextEntries returns, by shard, the queued commands that the next turn would propose. isBusy means that the store serves shards and
 // all of them have an entry in flight, so that a command loses nothing by being proposed later.

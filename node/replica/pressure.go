@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -80,7 +81,7 @@ func (a *admission) advanceUrgent(r *replica) {
 		if !a.hasReserve(w.maxDelay) {
 			return false
 		}
-		a.spendReserve(w.Proposal)
+		a.spendReserve(w.proposal)
 		return true
 	})
 }
@@ -90,15 +91,15 @@ func (a *admission) hasReserve(maxDelay time.Duration) bool {
 	return a.reserve > 0 && a.cfg.UrgentPatience > 0 && maxDelay >= a.cfg.UrgentPatience
 }
 
-func (a *admission) spendReserve(p Proposal) {
+func (a *admission) spendReserve(p shard.Command) {
 	bytes := capacityUsed(p)
 	a.reserve -= bytes
 	a.sheddableCapacity -= bytes
 }
 
 // enqueue adds a proposal to its lane, and reports whether there was capacity for it.
-func (a *admission) enqueue(r *replica, p Proposal) bool {
-	if p.isPlannedClaim() {
+func (a *admission) enqueue(r *replica, p shard.Command) bool {
+	if isPlannedClaim(p) {
 		return a.push(r, p, 0, math.MaxInt, math.MaxInt)
 	}
 	maxDelay, capacity := a.cfg.maxDelay(p.Command), a.cfg.StoreQueueBytes-a.queuedBytes
@@ -118,7 +119,7 @@ func (a *admission) enqueue(r *replica, p Proposal) bool {
 	return true
 }
 
-func (a *admission) push(r *replica, p Proposal, maxDelay time.Duration, maxCommands, maxBytes int) bool {
+func (a *admission) push(r *replica, p shard.Command, maxDelay time.Duration, maxCommands, maxBytes int) bool {
 	ok := r.queue.push(p, maxDelay, maxCommands, maxBytes, a.nowMS)
 	if ok {
 		a.queuedBytes += len(p.Encoded)
@@ -129,17 +130,17 @@ func (a *admission) push(r *replica, p Proposal, maxDelay time.Duration, maxComm
 // dequeue removes the commands of a proposed entry from the queue, and charges for its new work.
 func (a *admission) dequeue(r *replica, cut cut) {
 	for _, w := range r.queue.sheddable.waiting[:cut.sheddable] {
-		a.sheddableCapacity -= capacityUsed(w.Proposal)
+		a.sheddableCapacity -= capacityUsed(w.proposal)
 	}
 	r.queue.drop(cut)
 	a.queuedBytes -= cut.bytes()
 }
 
 // takeQueue empties the replica's queue and returns its proposals.
-func (a *admission) takeQueue(r *replica) (taken []Proposal) {
+func (a *admission) takeQueue(r *replica) (taken []shard.Command) {
 	for _, l := range []lane{r.queue.accepted, r.queue.sheddable} {
 		for _, p := range l.waiting {
-			taken = append(taken, p.Proposal)
+			taken = append(taken, p.proposal)
 		}
 		a.queuedBytes -= l.bytes
 	}
@@ -166,7 +167,7 @@ func (a *admission) shareTurn() {
 }
 
 // capacityUsed returns how much capacity the given new work consumes.
-func capacityUsed(p Proposal) (bytes int) {
+func capacityUsed(p shard.Command) (bytes int) {
 	return max(len(p.Encoded), len(p.Command.GetCreateJobs().GetItems())*fsm.LeastJobBytes)
 }
 

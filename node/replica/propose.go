@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -18,7 +19,7 @@ type inflightEntry struct {
 	// index is 0 until raft has placed the entry in the log.
 	index       uint64
 	entry       *storagev1.Entry
-	proposals   []Proposal
+	proposals   []shard.Command
 	leaderStart bool
 	// relaxed is true if the replica is its group's only member and all the proposals are Relaxed.
 	relaxed bool
@@ -37,9 +38,9 @@ type proposer struct {
 }
 
 // Propose queues a command for the next entry of its shard. The outcome is delivered in a later turn's Results.
-func (c *Core) Propose(p Proposal) { c.proposer.submit(p) }
+func (c *Core) Propose(p shard.Command) { c.proposer.submit(p) }
 
-func (pr *proposer) submit(p Proposal) {
+func (pr *proposer) submit(p shard.Command) {
 	r := pr.replicas.byID[p.Shard]
 	if p.Encoded == nil {
 		encoded, err := p.Command.MarshalVT()

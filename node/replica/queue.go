@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 )
 
 // queue holds a shard's commands until they are proposed. It has two lanes. The accepted lane holds commands that
@@ -22,7 +23,7 @@ type lane struct {
 }
 
 type queued struct {
-	Proposal
+	proposal shard.Command
 	maxDelay time.Duration
 	rows     int
 	// sinceMS is the timestamp of the first turn that saw the command, or 0 before that turn.
@@ -35,7 +36,7 @@ const reservedDivisor = 4
 func (q *queue) len() int { return len(q.accepted.waiting) + len(q.sheddable.waiting) }
 
 // push adds a proposal to its lane, and reports whether it was admitted. See Config.Patience.
-func (q *queue) push(p Proposal, maxDelay time.Duration, maxCommands, maxBytes int, nowMS int64) bool {
+func (q *queue) push(p shard.Command, maxDelay time.Duration, maxCommands, maxBytes int, nowMS int64) bool {
 	l := &q.accepted
 	if maxDelay > 0 {
 		l = &q.sheddable
@@ -46,7 +47,7 @@ func (q *queue) push(p Proposal, maxDelay time.Duration, maxCommands, maxBytes i
 	if len(l.waiting) >= maxCommands || l.bytes+len(p.Encoded) > maxBytes {
 		return false
 	}
-	l.add(queued{Proposal: p, maxDelay: maxDelay, rows: fsm.CommandRows(p.Command)})
+	l.add(queued{proposal: p, maxDelay: maxDelay, rows: fsm.CommandRows(p.Command)})
 	return true
 }
 
@@ -65,7 +66,7 @@ func (q *queue) advance(passes func(queued) bool) {
 
 func (l *lane) add(w queued) {
 	l.waiting = append(l.waiting, w)
-	l.bytes += len(w.Encoded)
+	l.bytes += len(w.proposal.Encoded)
 }
 
 // cut selects the commands for one entry: a count from the head of each lane, and their encoded size.
@@ -103,20 +104,20 @@ func (q *queue) next(sheddableBytes int) (c cut) {
 }
 
 // proposals returns the proposals that c selects, in the order of their entry.
-func (q *queue) proposals(c cut) []Proposal {
-	batch := make([]Proposal, 0, c.commands())
+func (q *queue) proposals(c cut) []shard.Command {
+	batch := make([]shard.Command, 0, c.commands())
 	accepted := q.accepted.waiting[:c.accepted]
 	for _, w := range accepted {
-		if !w.Last {
-			batch = append(batch, w.Proposal)
+		if !w.proposal.Last {
+			batch = append(batch, w.proposal)
 		}
 	}
 	for _, w := range q.sheddable.waiting[:c.sheddable] {
-		batch = append(batch, w.Proposal)
+		batch = append(batch, w.proposal)
 	}
 	for _, w := range accepted {
-		if w.Last {
-			batch = append(batch, w.Proposal)
+		if w.proposal.Last {
+			batch = append(batch, w.proposal)
 		}
 	}
 	return batch
@@ -133,10 +134,10 @@ func (q *queue) drop(c cut) {
 func (l *lane) fit(commands, capacity, maxRows int) (n, bytes, rows int) {
 	for ; n < len(l.waiting) && n < commands; n++ {
 		w := &l.waiting[n]
-		if n > 0 && bytes+len(w.Encoded) > capacity || rows+w.rows > maxRows {
+		if n > 0 && bytes+len(w.proposal.Encoded) > capacity || rows+w.rows > maxRows {
 			break
 		}
-		bytes += len(w.Encoded)
+		bytes += len(w.proposal.Encoded)
 		rows += w.rows
 	}
 	return n, bytes, rows

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -34,7 +35,7 @@ func TestCommandsOfAnEntryShareTheRowLimit(t *testing.T) {
 		var q queue
 		for maxDelay, cmds := range map[time.Duration]commands{0: c.accepted, time.Second: c.sheddable} {
 			for _, cmd := range cmds {
-				q.push(Proposal{Command: cmd}, maxDelay, len(cmds), minLaneBytes, 1)
+				q.push(shard.Command{Command: cmd}, maxDelay, len(cmds), minLaneBytes, 1)
 			}
 		}
 		var entries []string

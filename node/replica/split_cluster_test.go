@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -157,7 +158,7 @@ type outcome struct {
 
 func submit(m *member, cmd *storagev1.Command) *outcome {
 	o := &outcome{}
-	m.core.Propose(Proposal{Shard: parentShard, Command: cmd, Done: func(r fsm.Result, err error) { *o = outcome{r, err, true} }})
+	m.core.Propose(shard.Command{Shard: parentShard, Command: cmd, Done: func(r fsm.Result, err error) { *o = outcome{r, err, true} }})
 	return o
 }
 
@@ -174,9 +175,9 @@ func (c *splitCluster) do(cmd *storagev1.Command) {
 func (c *splitCluster) submitJob() {
 	c.next++
 	id := fmt.Sprint("job-", c.next)
-	for _, shard := range []uint32{childOfJob(id), parentShard} {
-		if m := c.leader(shard); m != nil {
-			m.core.Propose(Proposal{Shard: shard, Command: createDueJob(id), Done: func(r fsm.Result, err error) {
+	for _, shardID := range []uint32{childOfJob(id), parentShard} {
+		if m := c.leader(shardID); m != nil {
+			m.core.Propose(shard.Command{Shard: shardID, Command: createDueJob(id), Done: func(r fsm.Result, err error) {
 				if err == nil && r.Refusal == nil && r.Items[0].Refusal == nil {
 					c.jobs = append(c.jobs, id)
 				}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -136,11 +137,11 @@ func (sp *splitter) reportSeal(r *replica) {
 
 // refusesAsSealed reports whether the state machine would refuse p because the shard is sealed. A seal is permanent, so any replica
 // can respond without a log entry, whose outcome would be ambiguous if the parent were retired meanwhile.
-func (r *replica) refusesAsSealed(p Proposal) bool {
+func (r *replica) refusesAsSealed(p shard.Command) bool {
 	return r.split.sealReported && p.Command.GetBeginSplit() == nil && p.Command.GetSealSplit() == nil
 }
 
-func (o *outbox) refuseAsSealed(r *replica, p Proposal) {
+func (o *outbox) refuseAsSealed(r *replica, p shard.Command) {
 	o.next.Results = append(o.next.Results, Delivery{done: p.Done, result: fsm.Result{Refusal: fsm.SealedRefusal(r.meta().Split)}})
 }
 

@@ -2,9 +2,8 @@ package replica
 
 import (
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
-
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Turn is the output of one turn, which is one iteration of the store's loop. It lists what the caller of Core.Turn
@@ -34,23 +33,6 @@ type Turn struct {
 	Applies []*Apply
 	// More is true if another turn already has work to do.
 	More bool
-}
-
-// Proposal is a command to be appended to its shard's log.
-type Proposal struct {
-	Shard uint32
-	// Command must not be modified once it has been proposed.
-	Command *storagev1.Command
-	// Encoded is the encoding of Command, if the caller already has it.
-	Encoded []byte
-	// Relaxed means that the result is not reported outside the process. If the replica is its group's only member,
-	// the entry may then be applied before it is durable. It becomes durable with the store's next sync.
-	Relaxed bool
-	// Last puts a command that is not sheddable behind the other commands of its entry, so that it sees their changes.
-	// Such a Claim is exempt from the limits of the mailbox and the queues, so the caller must bound those that it proposes.
-	Last bool
-	// Done is called exactly once with the outcome.
-	Done func(fsm.Result, error)
 }
 
 // Delivery is an outcome to pass to a waiting caller, such as that of Propose or ReadIndex.
@@ -149,7 +131,7 @@ func (o *outbox) emitLeadership(r *replica, e Event) {
 	}
 }
 
-func (o *outbox) refuse(p Proposal, err error) {
+func (o *outbox) refuse(p shard.Command, err error) {
 	o.counters.Refused++
 	o.next.Results = append(o.next.Results, Delivery{done: p.Done, err: err})
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/store"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -156,7 +157,7 @@ func (c *trio) look(i int, v Verify) {
 func (c *trio) do(cmd *storagev1.Command) {
 	c.t.Helper()
 	answered := false
-	c.cores[0].Propose(Proposal{Shard: 1, Command: cmd, Done: func(r fsm.Result, err error) {
+	c.cores[0].Propose(shard.Command{Shard: 1, Command: cmd, Done: func(r fsm.Result, err error) {
 		answered = true
 		if err != nil || r.Refusal != nil {
 			c.t.Fatalf("%v, %+v", err, r.Refusal)

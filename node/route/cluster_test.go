@@ -15,8 +15,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -127,7 +127,7 @@ func (c *cluster) believe(shard uint32, store string) {
 }
 
 // Propose answers with the request's id where the node leads.
-func (n *node) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
+func (n *node) Propose(ctx context.Context, cmds []shard.Command, _ bool) []shard.Outcome {
 	n.mu.Lock()
 	n.calls = append(n.calls, cmds)
 	propose := n.propose
@@ -148,7 +148,7 @@ func (n *node) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcom
 	return out
 }
 
-func (n *node) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (n *node) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	return n.work.poll(ctx, req)
 }
 

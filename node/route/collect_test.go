@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -16,7 +15,7 @@ type successor struct {
 	leases []*storagev1.Execution
 }
 
-func (s successor) Poll(context.Context, dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (s successor) Poll(context.Context, backend.PollRequest) ([]*storagev1.Execution, error) {
 	return s.leases, nil
 }
 

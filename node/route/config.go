@@ -8,8 +8,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -19,10 +19,10 @@ import (
 type Local interface {
 	// Propose appends commands to the logs of their shards and waits for the results. It returns a new slice of outcomes in
 	// the order of the commands, with the errors of package replica. An outcome that is unknown when ctx ends is
-	// replica.ErrAmbiguous.
-	Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome
+	// replica.ErrAmbiguous. With canWait, the commands may wait briefly to share a commit with other work.
+	Propose(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome
 	// Poll, Offers, Held and Release are the methods of dispatch.Dispatcher.
-	Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error)
+	Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error)
 	Offers(queues []string) []string
 	Held(claimID string) (leases []*storagev1.Execution, shards []uint32, err error)
 	Release(leases []*storagev1.Execution)
@@ -31,19 +31,10 @@ type Local interface {
 	View(ctx context.Context, shard uint32, stale bool, fn func(fsm.Reader) error) error
 }
 
-// Piggybacker is an optional interface of a Local.
-type Piggybacker interface {
-	// Piggyback is like Local.Propose for commands that may wait briefly to share a commit with other work.
-	Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome
-}
-
-// proposeLocally proposes commands to this node's replicas. With canWait, they may be delayed; see Piggybacker.
+// proposeLocally is Local.Propose in a span of its own.
 func proposeLocally(ctx context.Context, local Local, cmds []shard.Command, canWait bool) []shard.Outcome {
 	return traced(ctx, "commit", trace.SpanKindInternal, cmds, func(ctx context.Context) []shard.Outcome {
-		if p, ok := local.(Piggybacker); ok && canWait {
-			return p.Piggyback(ctx, cmds)
-		}
-		return local.Propose(ctx, cmds)
+		return local.Propose(ctx, cmds, canWait)
 	})
 }
 

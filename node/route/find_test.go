@@ -98,7 +98,7 @@ func TestARetriedClaimWaitsForAnElection(t *testing.T) {
 // deposed is a leader that hears of no more than one of the leases that it makes.
 type deposed struct{ *node }
 
-func (d deposed) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (d deposed) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	leases, err := d.node.Poll(ctx, req)
 	if err != nil || len(leases) == 0 {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/replica"
@@ -264,7 +265,7 @@ func (s *server) Poll(
 		// A node that can send but not receive keeps polling, and every lease granted to it would be lost until it expires.
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the calling node cannot receive from this node"))
 	}
-	leases, err := local.Poll(ctx, dispatch.PollRequest{
+	leases, err := local.Poll(ctx, backend.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
 		Max: int(min(req.Max, dispatch.MaxLeasesPerPoll+1)), LeaseMS: req.LeaseMs, Wait: time.Duration(req.WaitMs) * time.Millisecond,
 		MaxBytes: int(min(req.MaxBytes, maxResponseBytes)), Continued: req.Continued, CanWait: req.CanWait,

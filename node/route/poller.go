@@ -53,6 +53,7 @@ type Poller struct {
 	claims   claims
 	releases releases
 	homes    homes.Table
+	waiting  waitingPolls
 	// remoteWaits counts the polls that wait at other nodes.
 	remoteWaits atomic.Int64
 	// recheckAfter equals the constant of that name, except in tests.
@@ -86,12 +87,35 @@ func (p *Poller) Interest() []string { return p.hints.interest(p.env.Now()) }
 
 // Poll returns between one and req.Max leases, or none when the wait is over. A retry of a claim returns the leases that are
 // live under it. If ctx ends first, Poll releases the leases that it has collected and returns an error. Errors are those of
-// package shard. The returned slice and its executions are shared and must not be modified.
+// package shard, or backend.ErrHeartbeatNow after Cancelled. The returned slice and its executions are shared and must not be modified.
 func (p *Poller) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	if p.cutOff() {
 		return nil, errCutOff
 	}
+	if req.Wait > 0 {
+		var leave func()
+		ctx, leave = p.waiting.enter(ctx, req.Worker, req.Max)
+		defer leave()
+	}
 	f := &pollCall{p: p, ctx: ctx, req: &req, until: p.env.Now().Add(req.Wait)}
+	leases, err := f.run()
+	if unavailable, ok := errors.AsType[*shard.Unavailable](err); ok && unavailable.Ambiguous {
+		return nil, err // the claim may hold leases, so the worker must retry it
+	}
+	if err != nil && errors.Is(context.Cause(ctx), backend.ErrHeartbeatNow) {
+		return nil, backend.ErrHeartbeatNow
+	}
+	return leases, err
+}
+
+// Cancelled ends the waiting polls of workers whose executions were cancelled, so that they send a heartbeat at once.
+func (p *Poller) Cancelled(workers []string) { p.waiting.cancelled(workers) }
+
+// CanDelay reports whether cmds are the completions of a mostly idle worker, which may be sent with Router.Piggyback.
+func (p *Poller) CanDelay(cmds []shard.Command) bool { return p.waiting.canDelay(cmds) }
+
+// run returns the leases of the claim's earlier calls, or else new ones.
+func (f *pollCall) run() ([]*storagev1.Execution, error) {
 	if err := f.recoverEarlier(); err != nil || len(f.got) > 0 {
 		return f.got, pollError(err)
 	}
@@ -100,10 +124,10 @@ func (p *Poller) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev
 		err = f.resolveAmbiguous()
 	}
 	if err == nil {
-		err = ctx.Err()
+		err = f.ctx.Err()
 	}
 	if err != nil {
-		p.Release(f.got)
+		f.p.Release(f.got)
 		return nil, pollError(err)
 	}
 	return f.got, nil
@@ -202,11 +226,9 @@ func (f *pollCall) gotBytes() (n int) {
 }
 
 // remainder returns the request for the leases and bytes that the call still lacks.
-func (f *pollCall) remainder(lacks int) dispatch.PollRequest {
-	req := dispatch.PollRequest{
-		ClaimID: f.req.ClaimID, Worker: f.req.Worker, Queues: f.req.Queues, Weights: f.req.Weights, Max: lacks, LeaseMS: f.req.LeaseMS,
-		Continued: f.isContinued(), CanWait: f.req.Wait > 0,
-	}
+func (f *pollCall) remainder(lacks int) backend.PollRequest {
+	req := *f.req
+	req.Max, req.Wait, req.Continued, req.CanWait = lacks, 0, f.isContinued(), f.req.Wait > 0
 	if f.req.MaxBytes > 0 {
 		req.MaxBytes = f.req.MaxBytes - f.gotBytes()
 	}
@@ -449,7 +471,7 @@ func without(names, others []string) (list []string) {
 
 // askPeer polls another leader. A call whose response is lost is not repeated: the shard with its leases may have a new leader by
 // now, and the old one would then grant more leases than the claim can return.
-func (p *Poller) askPeer(ctx context.Context, store string, req dispatch.PollRequest, position int) (*clusterv1.PollResponse, error) {
+func (p *Poller) askPeer(ctx context.Context, store string, req backend.PollRequest, position int) (*clusterv1.PollResponse, error) {
 	peer, err := p.reachable(store)
 	if err != nil {
 		return nil, err

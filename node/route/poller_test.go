@@ -539,7 +539,7 @@ func TestADeadLeaderIsPassedOver(t *testing.T) {
 // endless is a dispatcher that has stopped: it answers at once with nothing.
 type stoppedWork struct{ *node }
 
-func (stoppedWork) Poll(context.Context, dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (stoppedWork) Poll(context.Context, backend.PollRequest) ([]*storagev1.Execution, error) {
 	return nil, nil
 }
 

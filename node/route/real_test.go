@@ -13,6 +13,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/store"
@@ -31,7 +32,7 @@ type leader struct {
 	payloadBytes int
 
 	mu      sync.Mutex
-	mailbox []dispatch.Proposal
+	mailbox []shard.Command
 }
 
 func newLeader(t *testing.T, n *node, shard uint32) *leader {
@@ -44,7 +45,7 @@ func newLeader(t *testing.T, n *node, shard uint32) *leader {
 	return l
 }
 
-func (l *leader) ProposeAll(all []dispatch.Proposal) {
+func (l *leader) ProposeAll(all []shard.Command) {
 	l.mu.Lock()
 	l.mailbox = append(l.mailbox, all...)
 	l.mu.Unlock()
@@ -66,7 +67,7 @@ func (l *leader) Held(claimID string) ([]*storagev1.Execution, []uint32, error) 
 	return l.dispatcher.Held(claimID)
 }
 
-func (l *leader) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (l *leader) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	return l.dispatcher.Poll(ctx, req)
 }
 
@@ -137,7 +138,7 @@ func (l *leader) create(t *testing.T, from, n int) {
 		})
 	}
 	done := make(chan error, 1)
-	l.ProposeAll([]dispatch.Proposal{{Shard: l.shard, Command: &storagev1.Command{CreateJobs: cmd}, Done: func(res fsm.Result, err error) {
+	l.ProposeAll([]shard.Command{{Shard: l.shard, Command: &storagev1.Command{CreateJobs: cmd}, Done: func(res fsm.Result, err error) {
 		if err == nil && (res.Refusal != nil || res.Items[0].Refusal != nil) {
 			err = fmt.Errorf("refused: %v %v", res.Refusal, res.Items)
 		}

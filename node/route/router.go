@@ -16,7 +16,6 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // Router sends commands to the leaders of their shards, and makes the other calls to a given store. It keeps a circuit
@@ -38,16 +37,6 @@ func New(cfg Config) *Router {
 	r := &Router{cfg: cfg.withDefaults(), peers: map[string]*peer{}}
 	r.disturbed.Store(r.cfg.Env.Now().UnixNano())
 	return r
-}
-
-// Do is DoAll for one command. If ctx ends while the outcome is unknown, the error wraps ctx's error and the command may
-// still take effect.
-func (r *Router) Do(ctx context.Context, shardID uint32, cmd *storagev1.Command) (fsm.Result, error) {
-	out := r.DoAll(ctx, []shard.Command{{Shard: shardID, Command: cmd}})[0]
-	if unavailable, ok := errors.AsType[*shard.Unavailable](out.Err); ok && unavailable.Ambiguous && ctx.Err() != nil {
-		return fsm.Result{}, fmt.Errorf("wait for shard %d: %w", shardID, ctx.Err())
-	}
-	return out.Result, out.Err
 }
 
 // DoAll sends commands to their leaders concurrently: to the local replicas for shards led here, and otherwise in one call

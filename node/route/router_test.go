@@ -59,7 +59,7 @@ func TestAHintIsFollowed(t *testing.T) {
 				c.lead(1, "c")
 				c.believe(1, thought)
 				c.nodes["a"].hint, c.nodes["b"].hint = "c", "c"
-				res, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+				res, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 				if err != nil || res.ExecutionID != "c/1-0" {
 					t.Fatalf("%+v, %v", res, err)
 				}
@@ -73,7 +73,7 @@ func TestHintsInACircleEnd(t *testing.T) {
 		c := newCluster(t, "a", "b", "c")
 		c.believe(1, "b")
 		c.nodes["b"].hint, c.nodes["c"].hint = "c", "b"
-		_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+		_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 		unavailable(t, err, false)
 		b, _ := c.nodes["b"].called()
 		other, _ := c.nodes["c"].called()
@@ -92,14 +92,14 @@ func TestAStaleTermIsTriedAtTheNewLeader(t *testing.T) {
 			c.believe(1, "c")
 			return []shard.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
 		}
-		if res, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command); err != nil || res.ExecutionID != "c/1-0" {
+		if res, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command); err != nil || res.ExecutionID != "c/1-0" {
 			t.Fatalf("%+v, %v", res, err)
 		}
 		c.believe(1, "b")
 		c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 			return []shard.Outcome{{Result: fsm.Result{Refusal: &fsm.Refusal{Code: fsm.StaleTerm}}}}
 		}
-		_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+		_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 		unavailable(t, err, false)
 	})
 }
@@ -112,7 +112,7 @@ func TestAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 			c.nodes["b"].propose = func(context.Context, []shard.Command) []shard.Outcome {
 				return []shard.Outcome{{Err: replica.ErrAmbiguous}}
 			}
-			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+			_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 			unavailable(t, err, true)
 			if calls, _ := c.nodes["b"].called(); calls != 1 {
 				t.Errorf("%d calls", calls)
@@ -128,7 +128,7 @@ func TestAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 				c.believe(1, "a") // the leader changes: a second attempt would go there
 				return []shard.Outcome{{}}
 			}
-			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+			_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 			unavailable(t, err, true)
 			b, _ := c.nodes["b"].called()
 			if here, _ := c.nodes["a"].called(); b != 1 || here != 0 {
@@ -144,7 +144,7 @@ func TestWhatNeverLeftIsNotAmbiguous(t *testing.T) {
 			c := newCluster(t, "a", "b")
 			c.lead(1, "b")
 			c.nodes["b"].server.Close()
-			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+			_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 			unavailable(t, err, false)
 		})
 	})
@@ -152,7 +152,7 @@ func TestWhatNeverLeftIsNotAmbiguous(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, "a", "b")
 			c.believe(1, "nobody")
-			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+			_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 			unavailable(t, err, false)
 		})
 	})
@@ -162,7 +162,7 @@ func TestWhatNeverLeftIsNotAmbiguous(t *testing.T) {
 			c.lead(1, "b")
 			c.believe(1, "old")
 			c.nodes["old"].server.Handler = c.nodes["b"].server.Handler
-			_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+			_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 			unavailable(t, err, false)
 		})
 	})
@@ -178,7 +178,7 @@ func TestWhatNeverLeftIsNotAmbiguous(t *testing.T) {
 				}
 				return "c"
 			}
-			if res, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command); err != nil || res.ExecutionID != "c/1-0" {
+			if res, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command); err != nil || res.ExecutionID != "c/1-0" {
 				t.Fatalf("%+v, %v", res, err)
 			}
 		})
@@ -200,7 +200,7 @@ func TestErrorsInTheAPIsTerms(t *testing.T) {
 				replica.ErrNoReplica: &shard.Unavailable{},
 			} {
 				at.propose = func(context.Context, []shard.Command) []shard.Outcome { return []shard.Outcome{{Err: sent}} }
-				_, err := caller.Do(t.Context(), 1, commands(1, 1)[0].Command)
+				_, err := doOne(t.Context(), caller, commands(1, 1)[0].Command)
 				if fmt.Sprintf("%T", err) != fmt.Sprintf("%T", want) {
 					t.Errorf("%v (here: %v) became %T %v", sent, here, err, err)
 				}
@@ -243,9 +243,8 @@ func TestADeadlineEndsACall(t *testing.T) {
 		defer close(release)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		if _, err := c.nodes["a"].router.Do(ctx, 1, commands(1, 1)[0].Command); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
-		}
+		_, err := doOne(ctx, c.nodes["a"].router, commands(1, 1)[0].Command)
+		unavailable(t, err, true)
 		if c.nodes["a"].router.Open("b") {
 			t.Error("a short deadline tripped the breaker")
 		}
@@ -259,11 +258,11 @@ func TestADeadPeerFailsAtOnce(t *testing.T) {
 		router, cmd := c.nodes["a"].router, commands(1, 1)[0].Command
 		c.nodes["b"].dropAnswers = true
 		for range failuresToTrip {
-			_, err := router.Do(t.Context(), 1, cmd)
+			_, err := doOne(t.Context(), router, cmd)
 			unavailable(t, err, true)
 		}
 		before, _ := c.nodes["b"].called()
-		_, err := router.Do(t.Context(), 1, cmd)
+		_, err := doOne(t.Context(), router, cmd)
 		unavailable(t, err, false)
 		if after, _ := c.nodes["b"].called(); after != before || !router.Open("b") {
 			t.Errorf("it was called %d times with the breaker open", after-before)
@@ -273,7 +272,7 @@ func TestADeadPeerFailsAtOnce(t *testing.T) {
 		c.nodes["b"].dropAnswers = false
 		c.nodes["b"].mu.Unlock()
 		router.Suspect("b", false)
-		if _, err := router.Do(t.Context(), 1, cmd); err != nil || router.Open("b") {
+		if _, err := doOne(t.Context(), router, cmd); err != nil || router.Open("b") {
 			t.Fatalf("after it came back: %v", err)
 		}
 	})
@@ -293,13 +292,13 @@ func TestSuspicionEndsCallsUnderWay(t *testing.T) {
 		router := c.nodes["a"].router
 		done := make(chan error)
 		go func() {
-			_, err := router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+			_, err := doOne(t.Context(), router, commands(1, 1)[0].Command)
 			done <- err
 		}()
 		<-called
 		router.Suspect("b", true)
 		unavailable(t, <-done, true)
-		_, err := router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+		_, err := doOne(t.Context(), router, commands(1, 1)[0].Command)
 		unavailable(t, err, false)
 	})
 }
@@ -312,7 +311,7 @@ func TestAPeerThatCannotBeReachedIsTriedOnce(t *testing.T) {
 		client := *c.nodes["a"].router.cfg.HTTP
 		client.Transport = unreachableTransport{}
 		c.nodes["a"].router.cfg.Env = systemEnv{http: &client, scheme: "http"}
-		_, err := c.nodes["a"].router.Do(t.Context(), 1, commands(1, 1)[0].Command)
+		_, err := doOne(t.Context(), c.nodes["a"].router, commands(1, 1)[0].Command)
 		unavailable(t, err, false)
 		if !c.nodes["a"].router.Open("b") {
 			t.Error("a connection that timed out did not trip the breaker")
@@ -367,3 +366,9 @@ type timeoutError struct{}
 func (timeoutError) Error() string   { return "i/o timeout" }
 func (timeoutError) Timeout() bool   { return true }
 func (timeoutError) Temporary() bool { return true }
+
+// doOne sends a command to shard 1.
+func doOne(ctx context.Context, r *Router, cmd *storagev1.Command) (fsm.Result, error) {
+	out := r.DoAll(ctx, []shard.Command{{Shard: 1, Command: cmd}})[0]
+	return out.Result, out.Err
+}

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
-	"github.com/carillon-scheduler/carillon/node/dispatch"
 
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -81,7 +81,7 @@ func shardOf(_, jobID string) uint32 {
 	return uint32(id)
 }
 
-func (w *work) poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (w *work) poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	w.mu.Lock()
 	w.asked, w.weights = append(w.asked, req.Max), req.Weights
 	w.mu.Unlock()
@@ -131,7 +131,7 @@ func (w *work) poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1
 }
 
 // take leases what there is, or returns what the claim holds. The caller must hold the lock.
-func (w *work) take(req *dispatch.PollRequest) (got []*storagev1.Execution) {
+func (w *work) take(req *backend.PollRequest) (got []*storagev1.Execution) {
 	if held := w.leases[req.ClaimID]; len(held) > 0 {
 		return held[:min(len(held), req.Max)]
 	}

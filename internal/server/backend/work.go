@@ -51,26 +51,43 @@ type TaskRunner interface {
 	RunTask(ctx context.Context, task *storagev1.StartTask) (TaskProgress, error)
 }
 
-// PollRequest asks for up to Max executions from Queues, waiting up to Wait for the first. A request that repeats the
-// ClaimID of leases that are still active receives those leases again.
+// PollRequest asks for up to Max executions from Queues, waiting up to Wait for the first. The API passes it to the node's poller,
+// which passes what the claim still lacks to the dispatcher of each leader.
 type PollRequest struct {
+	// ClaimID identifies the claim. A request that repeats it receives the claim's active leases again.
 	ClaimID string
 	Worker  string
 	Queues  []string
-	// Weights maps queue names to their weights. A queue without an entry has weight 1.
+	// Weights maps queue names to their relative weights, up to 1,000. A queue without an entry has weight 1.
 	Weights map[string]uint32
-	Max     int
-	// MaxBytes limits the sum of fsm.LeaseBytes over the leases, except that a single lease may exceed it. 0 means no limit.
+	// Max is 1 to dispatch.MaxLeasesPerPoll.
+	Max int
+	// MaxBytes limits the sum of fsm.LeaseBytes over the leases, or is 0 for no limit. The first lease may exceed it unless
+	// Continued is set.
 	MaxBytes int
 	// LeaseMS is the lease duration. 0 selects each job's own.
 	LeaseMS int64
-	Wait    time.Duration
+	// Wait is how long to wait for the first lease. With 0 the poll is non-blocking: it takes only work that is already
+	// available, though leasing that still takes one log entry.
+	Wait time.Duration
+
+	// The API sets these fields for the poller.
+
+	// OnHome, if not nil, may be called before Poll returns, with the store that would serve the worker's next claim without forwarding it.
+	OnHome func(store string)
 	// FirstTry reports that the client has never sent this ClaimID to any node before.
 	FirstTry bool
 	// InExchange reports that the claim arrived together with completions.
 	InExchange bool
-	// OnHome, if not nil, may be called before Poll returns, with the store that would serve the worker's next claim without forwarding it.
-	OnHome func(store string)
+
+	// The poller sets these fields for a dispatcher.
+
+	// Continued means that the claim already has leases from another leader.
+	Continued bool
+	// CanWait marks a non-blocking poll that is made for a claim that will wait. It does not fire timers ahead of their tick.
+	CanWait bool
+	// Hurry, if not nil, ends the wait early when it is closed. Leases that are already in flight are still returned.
+	Hurry <-chan struct{}
 }
 
 // TaskProgress is the progress of a bulk operation, summed over the shards.

@@ -140,7 +140,8 @@ func TestEveryCommandAboutOneJobFollowsIt(t *testing.T) {
 	}
 	for _, cmd := range cmds {
 		c := newCluster(t)
-		if _, err := c.Do(t.Context(), 1, cmd, c.send); err != nil || !slices.Equal(c.applied, []shard.Command{{Shard: 4, Command: cmd}}) {
+		_, err := c.Do(t.Context(), 1, cmd, c.send)
+		if err != nil || len(c.applied) != 1 || c.applied[0].Shard != 4 || c.applied[0].Command != cmd {
 			t.Errorf("%v: applied %v; error: %v", cmd, c.applied, err)
 		}
 	}
@@ -245,5 +246,17 @@ func TestAViewWaitsForAChildAndReadsItOnce(t *testing.T) {
 	})
 	if err == nil || reads != 1 {
 		t.Errorf("%d reads; error: %v", reads, err)
+	}
+}
+
+func TestAnUnknownOutcomeWrapsTheErrorOfAnEndedContext(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := newCluster(t).Do(ctx, 4, &storagev1.Command{}, func(context.Context, []shard.Command) []shard.Outcome {
+		cancel()
+		return []shard.Outcome{{Err: &shard.Unavailable{Ambiguous: true}}}
+	})
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -168,7 +168,7 @@ type stalledHost struct {
 	engine *store.Pebble
 }
 
-func (stalledHost) ProposeAll([]dispatch.Proposal)    {}
+func (stalledHost) ProposeAll([]shard.Command)        {}
 func (stalledHost) ShardOf(_, _ string) uint32        { return 0 }
 func (h stalledHost) Rows(shard uint32) dispatch.Rows { return store.NewReader(h.engine, shard) }
 

@@ -18,6 +18,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
@@ -48,7 +49,7 @@ type slowLeader struct {
 
 func (slowLeader) Offers([]string) []string                { return nil }
 func (l slowLeader) Release(leases []*storagev1.Execution) { l.released <- leases[0].ClaimId }
-func (slowLeader) Poll(_ context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
+func (slowLeader) Poll(_ context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
 	switch time.Sleep(req.Wait); req.ClaimID {
 	case "panic":
 		panic("planned")

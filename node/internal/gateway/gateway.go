@@ -1,10 +1,9 @@
-// Package gateway is the one path from a request to its shard. Every command, read and claim goes through the router and the poller
-// of package route, on a single node as in a cluster. The API handlers and the background loops call it concurrently.
+// Package gateway is the one path from a request to its shard. Every command and read goes through the router of package route, and
+// every claim through its poller, on a single node as in a cluster. The API handlers and the background loops call it concurrently.
 package gateway
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
-	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
 	"github.com/carillon-scheduler/carillon/internal/server/tuning"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -41,9 +39,9 @@ type Config struct {
 	DiskStalled func() bool
 }
 
-// Gateway sends commands, reads and polls to the shards that they concern, on this node or on another. It also exchanges the
-// queue interest, hints and cancellations that keep polls responsive across nodes. It implements shard.Sharding, shard.Proposer,
-// shard.Viewer and backend.Poller, and is safe for concurrent use.
+// Gateway sends commands and reads to the shards that they concern, on this node or on another. It also exchanges the queue interest,
+// hints and cancellations of its Poller with the other nodes. It implements shard.Source and shard.Proposer, and is safe for
+// concurrent use.
 type Gateway struct {
 	Config
 	Router *route.Router
@@ -52,7 +50,6 @@ type Gateway struct {
 	Journals journalwatch.Watcher
 
 	splits    *regroup.Regrouper
-	waiting   waitingPolls
 	handovers handovers
 	hintsSent atomic.Uint64
 }
@@ -84,7 +81,7 @@ func New(cfg Config) *Gateway {
 	for kind, handle := range map[cluster.Kind]func(from string, names []string){
 		cluster.KindInterest:  func(from string, queues []string) { local.Dispatcher.SetInterest(from, queues) },
 		cluster.KindHint:      gw.Poller.Hinted,
-		cluster.KindCancelled: func(_ string, workers []string) { gw.waiting.cancelled(workers) },
+		cluster.KindCancelled: func(_ string, workers []string) { gw.Poller.Cancelled(workers) },
 	} {
 		cfg.Gossip.Subscribe(kind, func(from string, payload []byte) error {
 			handle(from, cluster.DecodeNames(payload))
@@ -108,7 +105,7 @@ func (gw *Gateway) Do(ctx context.Context, shard uint32, cmd *storagev1.Command)
 // DoAll is Do for several commands at once. The completions of a mostly idle worker may wait for the next tick.
 func (gw *Gateway) DoAll(ctx context.Context, cmds []shard.Command) []shard.Outcome {
 	send := gw.Router.DoAll
-	if gw.waiting.canDelay(cmds) {
+	if gw.Poller.CanDelay(cmds) {
 		send = gw.Router.Piggyback
 	}
 	return gw.handovers.propose(ctx, cmds, func(ctx context.Context, cmds []shard.Command) []shard.Outcome {
@@ -197,28 +194,6 @@ func (gw *Gateway) holdersOf(shard uint32) (stores []string) {
 	return stores
 }
 
-// Poll claims executions from the shards of any node. If it is waiting when one of the worker's executions is cancelled, it
-// returns backend.ErrHeartbeatNow.
-func (gw *Gateway) Poll(ctx context.Context, req backend.PollRequest) ([]*storagev1.Execution, error) {
-	if req.Wait <= 0 {
-		return gw.Poller.Poll(ctx, req)
-	}
-	ctx, leave := gw.waiting.enter(ctx, req.Worker, req.Max)
-	defer leave()
-	leases, err := gw.Poller.Poll(ctx, req)
-	var unavailable *shard.Unavailable
-	if errors.As(err, &unavailable) && unavailable.Ambiguous {
-		return nil, err // the claim may hold leases, so the worker must retry it
-	}
-	if err != nil && errors.Is(context.Cause(ctx), backend.ErrHeartbeatNow) {
-		return nil, backend.ErrHeartbeatNow
-	}
-	return leases, err
-}
-
-// Release returns leases that could not be delivered. They do not count as attempts.
-func (gw *Gateway) Release(leases []*storagev1.Execution) { gw.Poller.Release(leases) }
-
 // Hint notifies a peer that queues in which its polls are waiting have ready executions here.
 func (gw *Gateway) Hint(store string, queues []string) {
 	gw.hintsSent.Add(uint64(len(queues)))
@@ -236,7 +211,7 @@ func (gw *Gateway) Cancelled(leases []fsm.LeaseRef) {
 			workers = append(workers, l.Worker)
 		}
 	}
-	gw.waiting.cancelled(workers)
+	gw.Poller.Cancelled(workers)
 	gw.Gossip.Broadcast(cluster.KindCancelled, cluster.EncodeNames(workers))
 }
 

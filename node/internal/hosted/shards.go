@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -17,7 +18,6 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/node/replica"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -33,14 +33,15 @@ type Clock interface {
 // Shards gives access to the replicas on this node, without contacting any other node. Package node sets the fields before any
 // goroutine uses them.
 type Shards struct {
+	// Dispatcher serves the polls for the shards that this node leads.
+	*dispatch.Dispatcher
 	// Store is the UUID of this node's store.
 	Store string
 	// Map is set once the store has a slot map, which a new store gets when it enters its cluster.
-	Map        *shard.LiveMap
-	Engine     *store.Pebble
-	Host       *replica.Host
-	Dispatcher *dispatch.Dispatcher
-	Clock      Clock
+	Map    *shard.LiveMap
+	Engine *store.Pebble
+	Host   *replica.Host
+	Clock  Clock
 	// Quarantine has the restored shards that this node leads, until they are released.
 	Quarantine *quarantine.Gate
 	// CorruptRows observes the outcome of reads.
@@ -50,47 +51,29 @@ type Shards struct {
 }
 
 // Propose appends commands to the logs of their shards and returns their outcomes in the same order. If ctx ends first, the
-// commands that have no outcome yet fail with replica.ErrAmbiguous, because they may still be applied.
-func (h *Shards) Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome {
-	polled := backend.ConcurrentPoll(ctx)
-	if polled == nil {
-		return submit(ctx, cmds, h.proposeNow)
-	}
-	return submit(ctx, cmds, func(proposals []dispatch.Proposal) {
-		release := h.Dispatcher.HoldForPoll(proposals)
-		<-polled
-		release()
-	})
-}
-
-// Piggyback is like Propose, but the commands may wait for the dispatcher's next tick. It implements route.Piggybacker.
-func (h *Shards) Piggyback(ctx context.Context, cmds []shard.Command) []shard.Outcome {
-	return submit(ctx, cmds, h.Dispatcher.Piggyback)
-}
-
-func (h *Shards) proposeNow(all []dispatch.Proposal) {
-	proposals := make([]replica.Proposal, len(all))
-	for i, p := range all {
-		proposals[i] = replica.Proposal{Shard: p.Shard, Command: p.Command, Done: p.Done}
-	}
-	h.Host.ProposeAll(proposals)
-}
-
-// submit passes the commands to propose, and waits for their outcomes until ctx ends.
-func submit(ctx context.Context, cmds []shard.Command, propose func([]dispatch.Proposal)) []shard.Outcome {
+// commands that have no outcome yet fail with replica.ErrAmbiguous, because they may still be applied. With canWait, they may wait
+// for the dispatcher's next tick.
+func (h *Shards) Propose(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome {
 	type delivery struct {
 		i      int
 		result fsm.Result
 		err    error
 	}
 	done := make(chan delivery, len(cmds))
-	proposals := make([]dispatch.Proposal, len(cmds))
-	for i, c := range cmds {
-		proposals[i] = dispatch.Proposal{Shard: c.Shard, Command: c.Command, Done: func(res fsm.Result, err error) {
-			done <- delivery{i, res, err}
-		}}
+	cmds = slices.Clone(cmds) // the caller may send its commands again
+	for i := range cmds {
+		cmds[i].Done = func(res fsm.Result, err error) { done <- delivery{i, res, err} }
 	}
-	propose(proposals)
+	switch polled := backend.ConcurrentPoll(ctx); {
+	case canWait:
+		h.Dispatcher.Piggyback(cmds)
+	case polled != nil:
+		release := h.Dispatcher.HoldForPoll(cmds)
+		<-polled
+		release()
+	default:
+		h.Host.ProposeAll(cmds)
+	}
 	all := make([]shard.Outcome, len(cmds))
 	for i := range all {
 		all[i].Err = replica.ErrAmbiguous
@@ -105,22 +88,6 @@ func submit(ctx context.Context, cmds []shard.Command, propose func([]dispatch.P
 	}
 	return all
 }
-
-// Poll leases executions from the shards that this node leads.
-func (h *Shards) Poll(ctx context.Context, req dispatch.PollRequest) ([]*storagev1.Execution, error) {
-	return h.Dispatcher.Poll(ctx, req)
-}
-
-// Offers returns those of the queues that have ready executions here.
-func (h *Shards) Offers(queues []string) []string { return h.Dispatcher.Offers(queues) }
-
-// Held returns the active leases of a claim, and the shards that were searched.
-func (h *Shards) Held(claimID string) ([]*storagev1.Execution, []uint32, error) {
-	return h.Dispatcher.Held(claimID)
-}
-
-// Release returns undelivered leases.
-func (h *Shards) Release(leases []*storagev1.Execution) { h.Dispatcher.Release(leases) }
 
 // View calls fn with a snapshot of this node's replica of the shard. Unless stale is set, the snapshot includes every write that
 // was acknowledged before the call. staleness.Of returns its age.

@@ -27,7 +27,7 @@ const (
 // LocalShards reads and changes the replicas on this node.
 type LocalShards interface {
 	Snapshot(shard uint32, fn func(fsm.Reader) error) error
-	Propose(ctx context.Context, cmds []shard.Command) []shard.Outcome
+	Propose(ctx context.Context, cmds []shard.Command, canWait bool) []shard.Outcome
 }
 
 // Releaser proposes the steps of the releases that have begun in the shards of a Gate. All progress is in the shards' rows, so a
@@ -71,7 +71,7 @@ func (r *Releaser) round(ctx context.Context) (more bool, err error) {
 	if len(steps) == 0 {
 		return failed && loop.Sleep(ctx, retryDelay) == nil, nil
 	}
-	for i, o := range r.Local.Propose(ctx, steps) {
+	for i, o := range r.Local.Propose(ctx, steps, false) {
 		switch {
 		case o.Err != nil:
 			r.Logger.Debug("could not advance the release from quarantine; will retry", "shard", steps[i].Shard, "error", o.Err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/timing"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -30,18 +31,12 @@ type Asking struct {
 	// grants holds the coordinators' latest responses. sent is the last result of Next, and grantsSent holds the grants
 	// that each of those commands delivers.
 	grants     map[Name]*storagev1.Grants
-	sent       []Word
+	sent       []shard.Command
 	grantsSent [][]*storagev1.Grant
 	// steps counts the completed steps, which alternate between requesting and delivering. moved means that some
 	// shard's permits have changed, and unchanged that none did in the last round.
 	steps            int
 	moved, unchanged bool
-}
-
-// Word is a command addressed to a shard, which may be led by any node.
-type Word struct {
-	Shard   uint32
-	Command *storagev1.Command
 }
 
 // NewAsking implements dispatch.NewAsking.
@@ -77,7 +72,7 @@ func (a *Asking) SetMapVersion(version uint64) {
 
 // Next returns the commands of the next step, which may be sent concurrently. It returns none when the exchange is
 // over.
-func (a *Asking) Next() []Word {
+func (a *Asking) Next() []shard.Command {
 	a.sent, a.grantsSent = nil, nil
 	switch {
 	case a.unchanged || a.steps == 2*requestRounds:
@@ -131,7 +126,7 @@ func (a *Asking) request() {
 	}
 	for _, shard := range slices.Sorted(maps.Keys(items)) {
 		for part := range slices.Chunk(items[shard], requestBatch) {
-			a.sent = append(a.sent, Word{shard, &storagev1.Command{AskPermits: &storagev1.AskPermits{Items: part}}})
+			a.send(shard, &storagev1.Command{AskPermits: &storagev1.AskPermits{Items: part}})
 		}
 	}
 }
@@ -168,7 +163,7 @@ func (a *Asking) deliver() {
 	for _, shard := range slices.Sorted(maps.Keys(items)) {
 		a.grantsSent = slices.AppendSeq(a.grantsSent, slices.Chunk(grants[shard], requestBatch))
 		for part := range slices.Chunk(items[shard], requestBatch) {
-			a.sent = append(a.sent, Word{shard, &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: part}}})
+			a.send(shard, &storagev1.Command{SetPermits: &storagev1.SetPermits{Items: part}})
 		}
 	}
 }
@@ -202,4 +197,8 @@ func sortedNames[V any](names map[Name]V) []Name {
 	return slices.SortedFunc(maps.Keys(names), func(x, y Name) int {
 		return cmp.Or(cmp.Compare(x.Of, y.Of), cmp.Compare(x.Name, y.Name))
 	})
+}
+
+func (a *Asking) send(shardID uint32, cmd *storagev1.Command) {
+	a.sent = append(a.sent, shard.Command{Shard: shardID, Command: cmd})
 }

@@ -7,40 +7,15 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/fair"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// Request asks for up to Max executions of Queues, waiting up to Wait for the first.
-type Request struct {
-	// ClaimID identifies the poll. A retry with the same id gets the claim's active leases.
-	ClaimID string
-	Worker  string
-	Queues  []string
-	// Weights holds the relative weights of the queues, up to 1,000. The default is 1.
-	Weights map[string]uint32
-	// Max is 1 to dispatch.MaxLeasesPerPoll.
-	Max int
-	// MaxBytes bounds the sum of the leases' fsm.LeaseBytes, or is 0 for no bound. The first lease may exceed it unless
-	// Continued is set, which means that the claim already has leases from another leader and MaxBytes is the
-	// remainder.
-	MaxBytes  int
-	Continued bool
-	// LeaseMS is the lease duration. If it is 0, each job's own duration is used.
-	LeaseMS int64
-	// Wait is how long to wait for the first lease. With 0 the poll is non-blocking: it takes only work that is already
-	// available, though leasing that still takes one log entry.
-	Wait time.Duration
-	// Hurry, if not nil, ends the wait early when it is closed. Leases that are already in flight are still returned.
-	Hurry <-chan struct{}
-	// CanWait marks a non-blocking poll that is made for a claim that will wait. It does not fire timers ahead of their tick.
-	CanWait bool
-}
-
 // Poll is a waiting request. Its leases are fixed once done is closed.
 type Poll struct {
-	Request Request
+	Request backend.PollRequest
 	seq     uint64
 	// queues holds the poll's queues. waitElems holds its element in the wait list of each, or nil if it is not on that
 	// list.
@@ -93,7 +68,7 @@ func (p *Poll) MissesWork() bool {
 }
 
 // Add adds a poll with a new claim id. waits means that it is blocking.
-func (t *Table) Add(req *Request, waits bool, now time.Time) *Poll {
+func (t *Table) Add(req *backend.PollRequest, waits bool, now time.Time) *Poll {
 	t.seq++
 	p := &Poll{Request: *req, seq: t.seq, waiters: 1, waits: waits, done: make(chan struct{})}
 	p.Request.Queues = slices.Compact(slices.Sorted(slices.Values(req.Queues)))

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/leases"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/permits"
 	"github.com/carillon-scheduler/carillon/node/dispatch/internal/ready"
@@ -32,7 +33,7 @@ func TestScripts(t *testing.T) {
 			num := func(key string) (n int) { d.MaybeScanArgs(t, key, &n); return n }
 			switch d.Cmd {
 			case "poll":
-				table.Add(&Request{ClaimID: d.CmdArgs[0].Key, Queues: []string{"q"}, Max: num("max"), MaxBytes: num("bytes")}, true, now)
+				table.Add(&backend.PollRequest{ClaimID: d.CmdArgs[0].Key, Queues: []string{"q"}, Max: num("max"), MaxBytes: num("bytes")}, true, now)
 			case "peer":
 				table.SetInterest(d.CmdArgs[0].Key, []string{"q"}, now)
 			case "ready":

@@ -724,7 +724,7 @@ type ProposeRequest struct {
 	// The caller's store.
 	From     string          `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Commands []*ShardCommand `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
-	// The commands may wait for the leader's next tick, to share its commit. Older nodes ignore it.
+	// The commands may wait for the leader's next tick, to share its commit.
 	CanWait       bool `protobuf:"varint,4,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1405,7 +1405,7 @@ func (x *Failure) GetLeaderStore() string {
 // PollRequest asks for up to max executions of the queues and waits up to wait_ms for the first.
 type PollRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The target store and the caller's store. With relay, the two cannot reach each other directly.
+	// The target store and the caller's store.
 	Store string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
 	From  string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	// The claim's id, which is the same at every leader.
@@ -1416,12 +1416,9 @@ type PollRequest struct {
 	// The lease duration, or 0 for each job's own.
 	LeaseMs int64 `protobuf:"varint,7,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	WaitMs  int64 `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
-	// Asks the called node, which is not the target, to forward the poll to the target as its own, without waiting for
-	// work.
-	Relay bool `protobuf:"varint,9,opt,name=relay,proto3" json:"relay,omitempty"`
 	// The weights of the queues by name. The default is 1.
 	Weights map[string]uint32 `protobuf:"bytes,10,rep,name=weights,proto3" json:"weights,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Limit on the total size of the leases; 0: none. Older nodes ignore it, and the caller then releases the excess.
+	// Limit on the total size of the leases; 0: none.
 	MaxBytes uint32 `protobuf:"varint,11,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	// The claim already has leases from another leader, so not even the first lease may exceed max_bytes.
 	Continued bool `protobuf:"varint,12,opt,name=continued,proto3" json:"continued,omitempty"`
@@ -1517,13 +1514,6 @@ func (x *PollRequest) GetWaitMs() int64 {
 		return x.WaitMs
 	}
 	return 0
-}
-
-func (x *PollRequest) GetRelay() bool {
-	if x != nil {
-		return x.Relay
-	}
-	return false
 }
 
 func (x *PollRequest) GetWeights() map[string]uint32 {
@@ -1629,11 +1619,9 @@ func (x *PollResponse) GetInDoubt() bool {
 type HeldRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The target store and the caller's store.
-	Store   string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From    string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
-	ClaimId string `protobuf:"bytes,3,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
-	// As in PollRequest.
-	Relay         bool `protobuf:"varint,4,opt,name=relay,proto3" json:"relay,omitempty"`
+	Store         string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
+	From          string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	ClaimId       string `protobuf:"bytes,3,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1687,13 +1675,6 @@ func (x *HeldRequest) GetClaimId() string {
 		return x.ClaimId
 	}
 	return ""
-}
-
-func (x *HeldRequest) GetRelay() bool {
-	if x != nil {
-		return x.Relay
-	}
-	return false
 }
 
 // HeldResponse has the claim's active leases.
@@ -2554,9 +2535,9 @@ type NodeStatusResponse struct {
 	Peers []*PeerStatus `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
 	// Set if tell_loads was requested.
 	Loads *Loads `protobuf:"bytes,5,opt,name=loads,proto3" json:"loads,omitempty"`
-	// Set if list_workers was requested. A node of version 0.1.0 never sets it.
+	// Set if list_workers was requested.
 	Workers *Workers `protobuf:"bytes,6,opt,name=workers,proto3" json:"workers,omitempty"`
-	// Set if throughput was requested. A node of version 0.1.0 never sets it.
+	// Set if throughput was requested.
 	Throughput    *Throughput        `protobuf:"bytes,10,opt,name=throughput,proto3" json:"throughput,omitempty"`
 	Connectors    []*ConnectorStatus `protobuf:"bytes,11,rep,name=connectors,proto3" json:"connectors,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3006,7 +2987,7 @@ type NodeStatus struct {
 	Controller bool `protobuf:"varint,14,opt,name=controller,proto3" json:"controller,omitempty"`
 	// The node's clock is virtual.
 	ClockVirtual bool `protobuf:"varint,15,opt,name=clock_virtual,json=clockVirtual,proto3" json:"clock_virtual,omitempty"`
-	// The version of the node's time zone data. Empty if its release does not report it.
+	// The version of the node's time zone data.
 	ZoneVersion string `protobuf:"bytes,20,opt,name=zone_version,json=zoneVersion,proto3" json:"zone_version,omitempty"`
 	// The node's time zone data is more than a year old.
 	ZoneDataStale bool `protobuf:"varint,21,opt,name=zone_data_stale,json=zoneDataStale,proto3" json:"zone_data_stale,omitempty"`
@@ -4068,7 +4049,7 @@ type VerificationResponse struct {
 	ViolationCount uint64       `protobuf:"varint,7,opt,name=violation_count,json=violationCount,proto3" json:"violation_count,omitempty"`
 	Violations     []*Violation `protobuf:"bytes,8,rep,name=violations,proto3" json:"violations,omitempty"`
 	// While the check is pending, a counter of the rows that the node has read for this and other checks. It shows that
-	// waiting is worthwhile. Version 0.1.0 leaves it at 0.
+	// waiting is worthwhile.
 	Progress      uint64 `protobuf:"varint,9,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4446,7 +4427,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x12\n" +
 	"\x04term\x18\x04 \x01(\x04R\x04term\x12!\n" +
-	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xd5\x03\n" +
+	"\fleader_store\x18\x05 \x01(\tR\vleaderStore\"\xc5\x03\n" +
 	"\vPollRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -4455,8 +4436,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x06queues\x18\x05 \x03(\tR\x06queues\x12\x10\n" +
 	"\x03max\x18\x06 \x01(\rR\x03max\x12\x19\n" +
 	"\blease_ms\x18\a \x01(\x03R\aleaseMs\x12\x17\n" +
-	"\await_ms\x18\b \x01(\x03R\x06waitMs\x12\x14\n" +
-	"\x05relay\x18\t \x01(\bR\x05relay\x12G\n" +
+	"\await_ms\x18\b \x01(\x03R\x06waitMs\x12G\n" +
 	"\aweights\x18\n" +
 	" \x03(\v2-.carillon.cluster.v1.PollRequest.WeightsEntryR\aweights\x12\x1b\n" +
 	"\tmax_bytes\x18\v \x01(\rR\bmaxBytes\x12\x1c\n" +
@@ -4465,18 +4445,18 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\bposition\x18\x0e \x01(\rR\bposition\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01J\x04\b\t\x10\n" +
+	"\"}\n" +
 	"\fPollResponse\x12>\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +
 	"executions\x12\x12\n" +
 	"\x04more\x18\x02 \x03(\tR\x04more\x12\x19\n" +
-	"\bin_doubt\x18\x03 \x01(\bR\ainDoubt\"h\n" +
+	"\bin_doubt\x18\x03 \x01(\bR\ainDoubt\"X\n" +
 	"\vHeldRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
-	"\bclaim_id\x18\x03 \x01(\tR\aclaimId\x12\x14\n" +
-	"\x05relay\x18\x04 \x01(\bR\x05relay\"f\n" +
+	"\bclaim_id\x18\x03 \x01(\tR\aclaimIdJ\x04\b\x04\x10\x05\"f\n" +
 	"\fHeldResponse\x12>\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +

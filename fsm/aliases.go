@@ -193,9 +193,7 @@ type (
 	MonitoredJob    = query.MonitoredJob
 	CurrentRuns     = query.CurrentRuns
 	JobView         = query.JobView
-	JobFilter       = query.JobFilter
-	LabelFilter     = query.LabelFilter
-	ExecutionFilter = query.ExecutionFilter
+	JobQuery        = query.JobQuery
 	History         = query.History
 	LoadSeries      = query.LoadSeries
 	LoadSink        = query.LoadSink

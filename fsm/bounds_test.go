@@ -38,7 +38,7 @@ func TestPagesOfLargeExecutions(t *testing.T) {
 	}
 	largest := 0
 	all := pages(t, func(c []byte) ([]*storagev1.Execution, []byte) {
-		page, next := ListExecutions(s, ExecutionFilter{Tenant: "t"}, c, 1000, 1000)
+		page, next := ListExecutions(s, &storagev1.Selection{Tenant: "t"}, c, 1000, 1000)
 		size := 0
 		for _, e := range page {
 			size += len(e.Result)
@@ -60,7 +60,7 @@ func TestListsReadNoPayloads(t *testing.T) {
 		Template: &storagev1.Template{Queue: "q", Payload: payload},
 	}}}})
 	b.s.resetCounts()
-	if jobs, _ := ListJobs(b.s, JobFilter{Tenant: "t", Queue: "q"}, nil, 10, 10); len(jobs) != 1 || b.s.hits[KindBlob] != 0 {
+	if jobs, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "t", Queue: "q"}}, nil, 10, 10); len(jobs) != 1 || b.s.hits[KindBlob] != 0 {
 		t.Errorf("%d jobs, %d payloads read", len(jobs), b.s.hits[KindBlob])
 	}
 	if view, ok := GetJob(b.s, "t", "a"); !ok || !slices.Equal(view.Payload, payload) || len(view.Job.Template.Payload) != 0 {
@@ -174,7 +174,7 @@ func TestReadyIsFoundInItsJobsStream(t *testing.T) {
 			t.Errorf("%s: found %v by %d reads", job, found, spent)
 		}
 	}
-	if jobs, _ := ListJobs(b.s, JobFilter{Tenant: "t", Queue: "r"}, nil, 10, 100); len(jobs) != 1 || jobs[0].JobID != "moved" {
+	if jobs, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "t", Queue: "r"}}, nil, 10, 100); len(jobs) != 1 || jobs[0].JobID != "moved" {
 		t.Errorf("listed %v", jobIDs(jobs))
 	}
 	move("every")
@@ -200,7 +200,7 @@ func TestPagesOfManyStreams(t *testing.T) {
 		t.Errorf("%d spans", len(spans))
 	}
 	all := pages(t, func(c []byte) ([]*storagev1.Execution, []byte) {
-		return ListExecutions(s, ExecutionFilter{Tenant: "t", JobID: "other"}, c, 100, 90)
+		return ListExecutions(s, &storagev1.Selection{Tenant: "t", JobId: "other"}, c, 100, 90)
 	})
 	if len(all) != n {
 		t.Errorf("%d of %d executions", len(all), n)
@@ -213,9 +213,9 @@ func TestFindAllFindsWhatFindFinds(t *testing.T) {
 	leases := 0
 	for seed := uint64(5); leases < 3; seed++ {
 		r = recordLog(seed, 300)
-		leases = len(r.matching(ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_LEASED}))
+		leases = len(r.matching(selectState("", storagev1.ExecutionState_EXECUTION_STATE_LEASED)))
 	}
-	ids := append(r.matching(ExecutionFilter{}), "malformed", "t~gone~1~s~1")
+	ids := append(r.matching(&storagev1.Selection{}), "malformed", "t~gone~1~s~1")
 	found := 0
 	FindAll(r.s, ids, func(i int, e *storagev1.Execution, key []byte) {
 		want, wantKey, _ := Find(r.s, ids[i])

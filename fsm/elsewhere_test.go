@@ -32,7 +32,7 @@ func TestTheSearchForExecutionsInOtherQueuesIsBounded(t *testing.T) {
 		Tenant: "t", JobId: "a", Fields: []string{"queue"}, Template: &storagev1.Template{Queue: "b"},
 	}})
 	for n, want := range map[int]bool{bound.MaxHintRows: true, bound.MaxHintRows + 1: false} {
-		if HasExecutionElsewhere(manyLeases{r.s, n}, &storagev1.Filter{Tenant: "t", Queue: "b"}, func(q string) bool { return q != "b" }) != want {
+		if HasExecutionElsewhere(manyLeases{r.s, n}, &storagev1.Selection{Tenant: "t", Queue: "b"}, func(q string) bool { return q != "b" }) != want {
 			t.Errorf("behind %d leases: want %t", n, want)
 		}
 	}
@@ -55,7 +55,7 @@ func TestADeadLetterThatWasRequeuedToAnotherQueueIsFoundThere(t *testing.T) {
 		requeue := requeueCommand(e)
 		requeue.RequeueDead.Order = &storagev1.DeadLetterOrder{Queue: "b"}
 		r.must(requeue)
-		if e.Kind != kind || !HasExecutionElsewhere(r.s, &storagev1.Filter{Tenant: "t", JobId: "a", Queue: "q"}, func(q string) bool { return q == "b" }) {
+		if e.Kind != kind || !HasExecutionElsewhere(r.s, &storagev1.Selection{Tenant: "t", JobId: "a", Queue: "q"}, func(q string) bool { return q == "b" }) {
 			t.Errorf("%s: %v was not found", kind, e)
 		}
 	}

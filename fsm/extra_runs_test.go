@@ -236,7 +236,7 @@ func TestRepeatingThePolicySkipKeepsTheOccurrenceThatWaitsForAnExtraRun(t *testi
 
 // inStates returns the job's executions in some states, without the steps of workflows.
 func (r overlapShard) inStates(states ...string) []*storagev1.Execution {
-	all, _ := ListExecutions(r.s, ExecutionFilter{}, nil, 1<<20, 1<<20)
+	all, _ := ListExecutions(r.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
 	return slices.DeleteFunc(all, func(e *storagev1.Execution) bool {
 		return e.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP || !slices.Contains(states, state(e.State))
 	})

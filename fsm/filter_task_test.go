@@ -102,7 +102,7 @@ func (b backlogShard) run(c *storagev1.StartTask) *storagev1.Task {
 }
 
 func (b backlogShard) executions() []*storagev1.Execution {
-	all, _ := ListExecutions(b.s, ExecutionFilter{}, nil, 10_000, 100_000)
+	all, _ := ListExecutions(b.s, &storagev1.Selection{}, nil, 10_000, 100_000)
 	return all
 }
 
@@ -138,7 +138,7 @@ func (b backlogShard) shuffle(rng *rand.Rand) {
 				b.do("update id=%s priority=%d", e.JobId, rng.IntN(10))
 			}
 		}
-		paused, _ := ListJobs(b.s, JobFilter{Tenant: "t", State: storagev1.JobState_JOB_STATE_PAUSED}, nil, 100, 1000)
+		paused, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "t"}, State: storagev1.JobState_JOB_STATE_PAUSED}, nil, 100, 1000)
 		for _, j := range paused {
 			if rng.IntN(2) == 0 {
 				b.do("resume id=%s", j.JobID)

@@ -82,7 +82,7 @@ func (r *recorder) lateReport() *storagev1.Command {
 }
 
 func (r *recorder) retryNow() *storagev1.Command {
-	filter := ExecutionFilter{Tenant: r.tenant(), State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}
+	filter := selectState(r.tenant(), storagev1.ExecutionState_EXECUTION_STATE_RETRYING)
 	found, _ := ListExecutions(r.s, filter, nil, 1, 10_000)
 	if len(found) == 0 {
 		return r.complete()
@@ -99,7 +99,7 @@ func (r *recorder) remove() *storagev1.Command {
 		d.Hints, _ = LiveExecutionKeys(r.s, d.Tenant, d.JobId, 5)
 		return &storagev1.Command{DeleteJob: d}
 	case 1:
-		dead, _ := ListDead(r.s, ExecutionFilter{}, nil, 3, 1000)
+		dead, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 3, 1000)
 		var ids []string
 		for _, e := range dead {
 			ids = append(ids, ExecutionID(e))
@@ -111,7 +111,7 @@ func (r *recorder) remove() *storagev1.Command {
 			ExecutionIds: ids, RequestId: []string{"", fmt.Sprint("r", r.rng.IntN(3))}[r.rng.IntN(2)], Order: r.order(),
 		}}
 	case 2:
-		found, _ := ListExecutions(r.s, ExecutionFilter{}, nil, 20, 1000)
+		found, _ := ListExecutions(r.s, &storagev1.Selection{}, nil, 20, 1000)
 		if len(found) == 0 {
 			return &storagev1.Command{}
 		}

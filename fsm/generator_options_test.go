@@ -133,7 +133,7 @@ func (r *recorder) addJobFeatures(cmd *storagev1.Command) {
 		c.Origin = &storagev1.Origin{RequestId: "start", TraceId: "trace", Actor: "ann"}
 		if filters.IsFilterTask(c.Kind) {
 			c.Reason = pick(r, "", "bad release")
-		} else if dead, _ := ListDead(r.s, ExecutionFilter{Tenant: c.Filter.Tenant}, nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
+		} else if dead, _ := ListExecutions(r.s, selectState(c.Filter.Tenant, storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, 1000); len(dead) > 0 && r.oneIn(2) {
 			c.Filter.DeadGroup = DeadGroupID(DeadReason(dead[0]), ErrorPattern(dead[0].Error))
 			if r.m.Meta().Level >= bound.OrderedRequeueLevel {
 				c.Filter.SequenceKey = dead[0].Template.GetSequence().GetKey()

@@ -110,7 +110,7 @@ func (r *recorder) addRedefinition(cmd *storagev1.Command) {
 		}
 	}
 	if u := cmd.UpdateJob; u.GetTemplate() != nil && r.oneIn(4) {
-		if dead, _ := ListDead(r.s, ExecutionFilter{}, nil, 1, MaxBatch); len(dead) > 0 {
+		if dead, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, MaxBatch); len(dead) > 0 {
 			u.Tenant, u.JobId = dead[0].Tenant, dead[0].JobId
 		}
 	}

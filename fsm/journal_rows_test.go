@@ -96,7 +96,7 @@ func TestSuspendedExecutionsAreNeitherRetriesNorDemand(t *testing.T) {
 		if got.More || len(got.ByQueue) != 1 || got.ByQueue[queue] != 1 {
 			t.Errorf("state %d: counted %+v", counted, got)
 		}
-		found, _ := ListExecutions(p.s, ExecutionFilter{Suspended: new(counted == CountedSuspended)}, nil, 10, 100)
+		found, _ := ListExecutions(p.s, &storagev1.Selection{Suspended: new(counted == CountedSuspended)}, nil, 10, 100)
 		if len(found) != 1 || found[0].Template.Queue != queue {
 			t.Errorf("state %d: listed %v", counted, found)
 		}

@@ -71,7 +71,7 @@ func (m *modelTest) check(*rapid.T) {
 }
 
 func (m *modelTest) checkExecutions() {
-	rows, _ := ListExecutions(m.s, ExecutionFilter{}, nil, 1<<20, 1<<20)
+	rows, _ := ListExecutions(m.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
 	rows = slices.DeleteFunc(rows, func(e *storagev1.Execution) bool { return e.State == storagev1.ExecutionState_EXECUTION_STATE_WAITING })
 	listed := make(map[Identity]executionView, len(rows))
 	for _, row := range rows {

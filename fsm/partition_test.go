@@ -143,7 +143,7 @@ func (c *testCluster) contents(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	for _, r := range c.shards {
-		executions, _ := ListExecutions(r.s, ExecutionFilter{}, nil, 1<<20, 1<<20)
+		executions, _ := ListExecutions(r.s, &storagev1.Selection{}, nil, 1<<20, 1<<20)
 		for _, e := range executions {
 			if c.shardOf(e.Tenant, e.JobId) != r {
 				t.Fatalf("%s is in the wrong shard", ExecutionID(e))

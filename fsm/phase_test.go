@@ -81,7 +81,7 @@ func TestReadersSeeTheProgressOfAJobThatMovedToAPhaseRowAfterAnUpgrade(t *testin
 		checkInvariants(t, b.s)
 
 		got, _ := GetJob(b.s, "tenant", firstJitteredJob)
-		listed, _ := ListJobs(b.s, JobFilter{Tenant: "tenant", Queue: "queue"}, nil, 1, 100)
+		listed, _ := ListJobs(b.s, JobQuery{Where: &storagev1.Selection{Tenant: "tenant", Queue: "queue"}}, nil, 1, 100)
 		jobs := []*storagev1.Job{got.Job, listed[0].Job, JobRowsFrom(b.s, JobRef{}, 1)[0].Job}
 		ScanCron(b.s, func(_ []byte, _ JobRef, j *storagev1.Job) bool { jobs = append(jobs, j); return true })
 		for i, j := range jobs {

@@ -117,8 +117,8 @@ func (r restoredShard) runTask(kind storagev1.TaskKind, filter *storagev1.Filter
 }
 
 func (r restoredShard) restoredDeadLetters() []*storagev1.Execution {
-	dead, _ := ListExecutions(r.s, ExecutionFilter{
-		State: storagev1.ExecutionState_EXECUTION_STATE_DEAD, Reason: storagev1.DeadReason_DEAD_REASON_RESTORED,
+	dead, _ := ListExecutions(r.s, &storagev1.Selection{
+		States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}, DeadReason: storagev1.DeadReason_DEAD_REASON_RESTORED,
 	}, nil, 1<<20, 1<<20)
 	return dead
 }
@@ -223,7 +223,7 @@ func (r restoredShard) laterRetries(untilMS int64) (n struct{ steps, others uint
 
 func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 	isDueLater := map[Identity]bool{}
-	retrying, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}, nil, 1<<20, 1<<20)
+	retrying, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_RETRYING), nil, 1<<20, 1<<20)
 	for _, e := range retrying {
 		isDueLater[IdentityOf(e)] = e.ReadyMs > untilMS && !rows.IsStep(e)
 	}
@@ -234,7 +234,7 @@ func (r restoredShard) expectNothingStartsUpTo(untilMS int64) {
 			continue
 		}
 		r.do(cmd)
-		live, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
+		live, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 1<<20, 1<<20)
 		ScanLeases(r.s, func(e *storagev1.Execution) bool { live = append(live, e.CloneVT()); return true })
 		for _, e := range live {
 			if e.NominalMs+e.OffsetMs <= untilMS && !isDueLater[IdentityOf(e)] {
@@ -260,7 +260,7 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 		})
 		// Ready steps may end with a run that has stopped, or that has asked a step to stop. The list includes held steps, which Ready does
 		// not count, so the subtraction stops at zero.
-		ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 1<<20, 1<<20)
+		ready, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 1<<20, 1<<20)
 		for _, e := range ready {
 			if !rows.IsStep(e) || before.Ready == 0 {
 				continue
@@ -272,7 +272,7 @@ func TestReleaseAsRunOnlyEndsLeases(t *testing.T) {
 		r.release(asRun, r.now, 2)
 		// A strict time limit that ran out during the outage allows no further attempt. A run that had timed out, or whose step was asked
 		// to stop, fails when its leases end.
-		dead, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD}, nil, 1<<20, 1<<20)
+		dead, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1<<20, 1<<20)
 		for _, e := range dead {
 			policy := spec.RetryOf(e)
 			wasStopping := strings.HasPrefix(e.Error, "run timed out") || !rows.IsStep(e) && hasStoppingStep[keys.RunIdentity(IdentityOf(e))]
@@ -353,7 +353,7 @@ func TestRestoredDeadLetterCanBeRequeuedWithoutHavingStarted(t *testing.T) {
 		Order:        &storagev1.DeadLetterOrder{HasPayload: true, Payload: make([]byte, 2*bound.InlinePayloadBytes)},
 	}})
 	r.fireAfter(1000, 0)
-	ready, _ := ListExecutions(r.s, ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, nil, 10, 100)
+	ready, _ := ListExecutions(r.s, selectState("", storagev1.ExecutionState_EXECUTION_STATE_READY), nil, 10, 100)
 	if len(ready) != 1 || ready[0].Restored {
 		t.Errorf("ready: %v; outcomes: %s", ready, r.outcomes("a"))
 	}

@@ -90,7 +90,7 @@ func ScanReady(r Reader, start, end []byte, fn func(ReadyRef) bool) {
 //
 // If one of the jobs may have moved, the search reads the leases and then the tenant's
 // backlog in the selected queues. It gives up, and returns false, after 100,000 rows.
-func HasExecutionElsewhere(r Reader, filter *storagev1.Filter, isElsewhere func(queue string) bool) bool {
+func HasExecutionElsewhere(r Reader, filter *storagev1.Selection, isElsewhere func(queue string) bool) bool {
 	return query.HasExecutionElsewhere(r, filter, isElsewhere)
 }
 
@@ -206,7 +206,7 @@ func LastRuns(r Reader, views []JobView, budget int, fn func(i int, last *storag
 // ScanDead calls fn for each dead letter that matches the filter. It stops after reading about
 // maxRows rows or maxBytes bytes, and reports whether rows were left. The execution shares
 // memory with the reader, so fn must copy what it keeps.
-func ScanDead(r Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+func ScanDead(r Reader, filter *storagev1.Selection, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
 	return query.ScanDead(r, filter, maxRows, maxBytes, fn)
 }
 
@@ -216,38 +216,20 @@ func TenantsWithDead(r Reader, limit int) (tenants []string) { return query.Tena
 
 // ListJobs returns up to limit of a tenant's jobs by id, from cursor on. It reads about budget rows at most: a page may
 // be short, or empty, and still carry the cursor of the next.
-func ListJobs(r Reader, filter JobFilter, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
-	return query.ListJobs(r, filter, cursor, limit, budget)
+func ListJobs(r Reader, q JobQuery, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
+	return query.ListJobs(r, q, cursor, limit, budget)
 }
 
 // ListExecutions returns up to limit executions from cursor on, in an arbitrary but
 // stable order. It reads at most about budget rows and returns little more than
 // 8 MiB, so a page may be short or empty and still have a next cursor.
-func ListExecutions(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+func ListExecutions(r Reader, filter *storagev1.Selection, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
 	return query.ListExecutions(r, filter, cursor, limit, budget)
-}
-
-// ListExecutionsByLabel is ListExecutions for the executions whose job has all the labels. An execution does not match the labels
-// of a later job with the same id.
-func ListExecutionsByLabel(
-	r Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
-) (found []*storagev1.Execution, next []byte) {
-	return query.ListExecutionsByLabel(r, filter, labels, cursor, limit, budget)
-}
-
-// MatchesExecution reports whether ListExecutionsByLabel would list an execution.
-func MatchesExecution(r Reader, filter ExecutionFilter, labels []LabelFilter, e *storagev1.Execution) bool {
-	return query.MatchesExecution(r, filter, labels, e)
-}
-
-// ListDead returns up to limit dead letters from cursor on; it is ListExecutions for one state.
-func ListDead(r Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
-	return query.ListDead(r, filter, cursor, limit, budget)
 }
 
 // ReadHistory returns a page of up to limit items of a job's history, of all its incarnations that are still kept.
 func ReadHistory(r Reader, tenant, jobID string, cursor []byte, limit int) *History {
-	return query.ReadSelectedHistory(r, ExecutionFilter{Tenant: tenant, JobID: jobID}, false, cursor, limit)
+	return query.ReadSelectedHistory(r, JobRef{Tenant: tenant, JobID: jobID}, nil, false, cursor, limit)
 }
 
 // ReadOccurrences returns a page of up to limit occurrences of a job's current

@@ -158,7 +158,7 @@ func verdicts(t *testing.T, s *memState) int {
 		at := Identity{Tenant: id.Tenant, JobID: id.JobID, Incarnation: id.Incarnation}
 		found[at] = append(found[at], span{id.NominalMS, to, what})
 	}
-	executions, _ := ListExecutions(s, ExecutionFilter{Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}, nil, 1<<20, 1<<20)
+	executions, _ := ListExecutions(s, &storagev1.Selection{Kind: storagev1.ExecutionKind_EXECUTION_KIND_SCHEDULE}, nil, 1<<20, 1<<20)
 	for _, e := range executions {
 		if !e.OneShot {
 			add(IdentityOf(e), e.NominalMs, e.State.String())

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -34,10 +33,13 @@ func pages[T any](t *testing.T, read func(cursor []byte) ([]T, []byte)) (all []T
 func TestPages(t *testing.T) {
 	r := recordLog(5, 300)
 	const huge = 1 << 20
-	for _, f := range []JobFilter{
-		{Tenant: "t"}, {Tenant: "t-1"}, {Tenant: "t", IDPrefix: "job-1"}, {Tenant: "t", Queue: "q1"},
-		{Tenant: "t", State: storagev1.JobState_JOB_STATE_EXHAUSTED}, {Tenant: "t", State: storagev1.JobState_JOB_STATE_DELETED},
-		{Tenant: "t", Labels: []LabelFilter{{Key: "k", Value: "v"}}}, {Tenant: "t", Labels: []LabelFilter{{Key: "other", AnyValue: true}}},
+	tenant := &storagev1.Selection{Tenant: "t"}
+	for _, f := range []JobQuery{
+		{Where: tenant}, {Where: &storagev1.Selection{Tenant: "t-1"}}, {Where: &storagev1.Selection{Tenant: "t", IdPrefix: "job-1"}},
+		{Where: &storagev1.Selection{Tenant: "t", Queue: "q1"}},
+		{Where: tenant, State: storagev1.JobState_JOB_STATE_EXHAUSTED}, {Where: tenant, State: storagev1.JobState_JOB_STATE_DELETED},
+		{Where: &storagev1.Selection{Tenant: "t", Labels: []*storagev1.LabelSelector{{Key: "k", Value: "v"}}}},
+		{Where: &storagev1.Selection{Tenant: "t", Labels: []*storagev1.LabelSelector{{Key: "other", AnyValue: true}}}},
 	} {
 		whole, next := ListJobs(r.s, f, nil, huge, huge)
 		if next != nil {
@@ -51,14 +53,15 @@ func TestPages(t *testing.T) {
 			}
 		}
 	}
-	for _, f := range []ExecutionFilter{
-		{}, {Tenant: "t"}, {Tenant: "t", JobID: "job-1"}, {Queue: "q0"}, {Tenant: "t", Queue: "q0"},
-		{State: storagev1.ExecutionState_EXECUTION_STATE_READY}, {State: storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED, Tenant: "t"},
-		{State: storagev1.ExecutionState_EXECUTION_STATE_DEAD}, {Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER},
-		{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}, {State: storagev1.ExecutionState_EXECUTION_STATE_LEASED},
-		{State: storagev1.ExecutionState_EXECUTION_STATE_WAITING, Tenant: "t"}, {Kind: storagev1.ExecutionKind_EXECUTION_KIND_STEP},
-		{State: storagev1.ExecutionState_EXECUTION_STATE_BLOCKED}, {State: storagev1.ExecutionState_EXECUTION_STATE_RUNNING},
-	} {
+	selections := []*storagev1.Selection{
+		{}, tenant, {Tenant: "t", JobId: "job-1"}, {Queue: "q0"}, {Tenant: "t", Queue: "q0"},
+		{Kind: storagev1.ExecutionKind_EXECUTION_KIND_TRIGGER}, {Kind: storagev1.ExecutionKind_EXECUTION_KIND_STEP},
+	}
+	for state := range storagev1.ExecutionState_name {
+		states := []storagev1.ExecutionState{storagev1.ExecutionState(state)}
+		selections = append(selections, &storagev1.Selection{States: states}, &storagev1.Selection{Tenant: "t", States: states})
+	}
+	for _, f := range selections {
 		want := r.matching(f)
 		got := executionIDs(pages(t, func(c []byte) ([]*storagev1.Execution, []byte) { return ListExecutions(r.s, f, c, 2, 3) }))
 		slices.Sort(got)
@@ -68,14 +71,19 @@ func TestPages(t *testing.T) {
 	}
 }
 
+// selectState selects a tenant's executions in one state. An empty tenant means all.
+func selectState(tenant string, state storagev1.ExecutionState) *storagev1.Selection {
+	return &storagev1.Selection{Tenant: tenant, States: []storagev1.ExecutionState{state}}
+}
+
 // matching lists the executions that a filter matches by looking at every row.
-func (r *recorder) matching(f ExecutionFilter) []string {
+func (r *recorder) matching(f *storagev1.Selection) []string {
 	var ids []string
 	for _, k := range r.s.keys {
 		if k[0] == KindStep && f.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP {
 			continue // steps that have ended are listed only on request
 		}
-		if e := rows.ExecutionAt(r.s, []byte(k)); e != nil && query.MatchesExecution(r.s, f, nil, e) {
+		if e := rows.ExecutionAt(r.s, []byte(k)); e != nil && Selects(r.s, f, e) {
 			ids = append(ids, ExecutionID(e))
 		}
 	}
@@ -236,7 +244,7 @@ func TestEffects(t *testing.T) {
 
 func TestARestrictedListSkipsHiddenJobsWithinItsBudget(t *testing.T) {
 	r := recordLog(5, 300)
-	filter, hideAll := JobFilter{Tenant: "t"}, RestrictLists(r.s, func(string) bool { return false })
+	filter, hideAll := JobQuery{Where: &storagev1.Selection{Tenant: "t"}}, RestrictLists(r.s, func(string) bool { return false })
 	stored := len(slices.DeleteFunc(JobRowsFrom(r.s, JobRef{Tenant: "t"}, 1<<20), func(j JobRow) bool { return j.Tenant != "t" }))
 	enough := (stored + 4) / 5
 	jobs, next := ListJobs(hideAll, filter, nil, 1, enough)

@@ -40,9 +40,9 @@ func (s *mixedShard) delete(n int) {
 }
 
 // expectRecurring lists the recurring jobs in pages that may each read two rows, and returns the number of pages.
-func (s *mixedShard) expectRecurring(filter JobFilter, want ...int) (pages int) {
+func (s *mixedShard) expectRecurring(filter JobQuery, want ...int) (pages int) {
 	s.t.Helper()
-	filter.Tenant, filter.Recurring = s.tenant, true
+	filter.Where.Tenant, filter.Recurring = s.tenant, true
 	var got []string
 	for cursor := []byte{}; cursor != nil; pages++ {
 		var views []JobView
@@ -61,11 +61,11 @@ func TestListingRecurringJobsReadsNoOneShotJobs(t *testing.T) {
 	s := newMixedShard(t, MaxLevel)
 	s.create(0, 500)
 	s.delete(200)
-	if pages := s.expectRecurring(JobFilter{}, 0, 100, 300, 400); pages != 2 {
+	if pages := s.expectRecurring(JobQuery{Where: &storagev1.Selection{}}, 0, 100, 300, 400); pages != 2 {
 		t.Errorf("four jobs took %d pages of two rows", pages)
 	}
-	s.expectRecurring(JobFilter{IDPrefix: "job-000003"}, 300)
-	s.expectRecurring(JobFilter{State: storagev1.JobState_JOB_STATE_DELETED}, 200)
+	s.expectRecurring(JobQuery{Where: &storagev1.Selection{IdPrefix: "job-000003"}}, 300)
+	s.expectRecurring(JobQuery{Where: &storagev1.Selection{}, State: storagev1.JobState_JOB_STATE_DELETED}, 200)
 }
 
 func TestHousekeepingIndexesTheRecurringJobsOfEarlierLevels(t *testing.T) {
@@ -79,12 +79,12 @@ func TestHousekeepingIndexesTheRecurringJobsOfEarlierLevels(t *testing.T) {
 	s.create(0, 1)
 	s.delete(100)
 	s.delete(400)
-	s.expectRecurring(JobFilter{}, 0, 200, 300, 500)
+	s.expectRecurring(JobQuery{Where: &storagev1.Selection{}}, 0, 200, 300, 500)
 
 	if !s.apply(step).More || s.apply(step).More || HousekeepDue(s.s, s.now, 0) {
 		t.Fatal("housekeeping did not finish with its third step")
 	}
-	if pages := s.expectRecurring(JobFilter{}, 0, 200, 300, 500); pages != 2 {
+	if pages := s.expectRecurring(JobQuery{Where: &storagev1.Selection{}}, 0, 200, 300, 500); pages != 2 {
 		t.Errorf("four jobs took %d pages of two rows", pages)
 	}
 }

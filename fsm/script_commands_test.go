@@ -492,7 +492,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		})
 	},
 	"jobs": func(sc *script, out *strings.Builder, a args) {
-		jobs, next := ListJobs(sc.s, JobFilter{Tenant: a.str("tenant", "t"), Queue: a.str("queue", ""), IDPrefix: a.str("prefix", "")}, nil, 100, 1000)
+		jobs, next := ListJobs(sc.s, JobQuery{Where: &storagev1.Selection{Tenant: a.str("tenant", "t"), Queue: a.str("queue", ""), IdPrefix: a.str("prefix", "")}}, nil, 100, 1000)
 		for i := range jobs {
 			fmt.Fprintf(out, "%s %s, next %s\n", jobs[i].JobID, jobState(jobs[i].State), show(jobs[i].NextMS))
 		}
@@ -501,7 +501,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		}
 	},
 	"executions": func(sc *script, out *strings.Builder, a args) {
-		found, _ := ListExecutions(sc.s, ExecutionFilter{Tenant: a.str("tenant", ""), JobID: a.str("id", ""), Queue: a.str("queue", "")}, nil, 100, 1000)
+		found, _ := ListExecutions(sc.s, &storagev1.Selection{Tenant: a.str("tenant", ""), JobId: a.str("id", ""), Queue: a.str("queue", "")}, nil, 100, 1000)
 		for _, e := range found {
 			showExecution(sc, out, e)
 		}
@@ -517,7 +517,7 @@ var reads = map[string]func(*script, *strings.Builder, args){
 		}
 	},
 	"versions": func(sc *script, out *strings.Builder, a args) {
-		found, _ := ListExecutions(sc.s, ExecutionFilter{Tenant: "t", JobID: a.str("id", "")}, nil, 100, 1000)
+		found, _ := ListExecutions(sc.s, &storagev1.Selection{Tenant: "t", JobId: a.str("id", "")}, nil, 100, 1000)
 		for _, e := range found {
 			fmt.Fprintf(out, "%s of version %d, priority %d\n", showID(ExecutionID(e)), e.JobVersion, e.Template.GetPriority())
 		}

@@ -43,10 +43,10 @@ func (r *recorder) selections(tenant string) []*storagev1.Selection {
 	}
 	for state := storagev1.ExecutionState_EXECUTION_STATE_RUNNING; state <= storagev1.ExecutionState_EXECUTION_STATE_SKIPPED; state++ {
 		if state != storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
-			all = append(all, &storagev1.Selection{States: []storagev1.ExecutionState{state}})
+			all = append(all, selectState("", state))
 		}
 	}
-	failing, _ := ListExecutions(r.s, FilterOf(&storagev1.Selection{Tenant: tenant, Failing: true}), nil, 5, 10_000)
+	failing, _ := ListExecutions(r.s, &storagev1.Selection{Tenant: tenant, Failing: true}, nil, 5, 10_000)
 	for _, e := range failing {
 		f, _ := FailureOf(r.s, e)
 		all = append(all, &storagev1.Selection{Group: f.GroupID()}, &storagev1.Selection{Task: TaskNameOf(e).Name})
@@ -74,10 +74,9 @@ func (m *modelTest) retryTask() {
 func TestAListSkipsNoRowThatItsSelectionMatches(t *testing.T) {
 	r := recordLog(5, 300)
 	for _, s := range r.selections("t") {
-		f := FilterOf(s)
-		got := executionIDs(pages(t, func(c []byte) ([]*storagev1.Execution, []byte) { return ListExecutions(r.s, f, c, 2, 30) }))
+		got := executionIDs(pages(t, func(c []byte) ([]*storagev1.Execution, []byte) { return ListExecutions(r.s, s, c, 2, 30) }))
 		slices.Sort(got)
-		if want := r.matching(f); !slices.Equal(got, want) {
+		if want := r.matching(s); !slices.Equal(got, want) {
 			t.Errorf("%v: %v\nwant %v", s, got, want)
 		}
 	}
@@ -110,7 +109,7 @@ func TestACancellationBySelectionSparesTheOtherStates(t *testing.T) {
 func TestACancellationByStateSparesAnExecutionThatIsLeavingIt(t *testing.T) {
 	b := newBacklogShard(t)
 	b.fillEveryState()
-	retrying := &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}}
+	retrying := selectState("", storagev1.ExecutionState_EXECUTION_STATE_RETRYING)
 	b.start(&storagev1.StartTask{Kind: cancelKind, Filter: &storagev1.Filter{Selection: retrying}})
 	b.do("advance now=3h")
 	if task := b.finish("task", 10, nil); task.DoneCount != 0 {
@@ -183,9 +182,9 @@ func TestNewestFirstHasTheSameItemsInReverse(t *testing.T) {
 	longest := 0
 	for seed := range uint64(3) {
 		r := recordLog(seed, 400)
-		jobs, _ := ListJobs(r.s, JobFilter{Tenant: "t"}, nil, 1000, 100_000)
+		jobs, _ := ListJobs(r.s, JobQuery{Where: &storagev1.Selection{Tenant: "t"}}, nil, 1000, 100_000)
 		for _, j := range jobs {
-			f, q := ExecutionFilter{Tenant: "t", JobID: j.JobID}, OccurrenceQuery{Tenant: "t", JobID: j.JobID, AllKinds: true, NowMS: r.now}
+			f, q := JobRef{Tenant: "t", JobID: j.JobID}, OccurrenceQuery{Tenant: "t", JobID: j.JobID, AllKinds: true, NowMS: r.now}
 			occurrences := func(q OccurrenceQuery, cursor []byte, limit int) (items []timed, next []byte) {
 				page, _ := ReadOccurrences(r.s, q, cursor, limit)
 				for _, o := range page.List {
@@ -198,7 +197,7 @@ func TestNewestFirstHasTheSameItemsInReverse(t *testing.T) {
 			longest, q.NewestFirst = max(longest, len(history)), true
 			for _, limit := range []int{1, 4, 1000} {
 				expectNewestFirst(t, "the history of "+j.JobID, history, limit, func(c []byte) ([]timed, []byte) {
-					return historyItems(ReadSelectedHistory(r.s, f, true, c, limit))
+					return historyItems(ReadSelectedHistory(r.s, f, nil, true, c, limit))
 				})
 				expectNewestFirst(t, "the occurrences of "+j.JobID, all, limit, func(c []byte) ([]timed, []byte) {
 					return occurrences(q, c, limit)

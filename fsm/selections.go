@@ -9,8 +9,15 @@ import (
 // Failure says why an execution is a dead letter, or is being retried.
 type Failure = filters.Failure
 
-// FilterOf returns the filter that matches the executions of a selection.
-func FilterOf(s *storagev1.Selection) ExecutionFilter { return query.FilterOf(s) }
+// Selects reports whether an execution matches a selection.
+func Selects(r Reader, s *storagev1.Selection, e *storagev1.Execution) bool {
+	return filters.Selects(r, s, e)
+}
+
+// SelectsJob reports whether a job in a queue matches a selection's tenant, queue, job id, id prefix and labels.
+func SelectsJob(s *storagev1.Selection, job JobRef, queue string, labels []*storagev1.KeyValue) bool {
+	return filters.SelectsJob(s, job, queue, labels)
+}
 
 // MayHaveState reports whether an execution in this state can match a selection.
 func MayHaveState(s *storagev1.Selection, state storagev1.ExecutionState) bool {
@@ -29,12 +36,12 @@ func FailureOf(r Reader, e *storagev1.Execution) (f Failure, ok bool) { return f
 func FailedAttempt(e *storagev1.Execution) *storagev1.Attempt { return filters.FailedAttempt(e) }
 
 // ScanRetried is ScanDead for the unfinished executions whose last attempt failed.
-func ScanRetried(r Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+func ScanRetried(r Reader, filter *storagev1.Selection, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
 	return query.ScanRetried(r, filter, maxRows, maxBytes, fn)
 }
 
-// ReadSelectedHistory is ReadHistory for the job of a filter, optionally with the latest nominal time first. If the filter has a Selection,
-// the page has only the executions that match, so it may be short or empty and still have a next cursor.
-func ReadSelectedHistory(r Reader, filter ExecutionFilter, isNewestFirst bool, cursor []byte, limit int) *History {
-	return query.ReadSelectedHistory(r, filter, isNewestFirst, cursor, limit)
+// ReadSelectedHistory is ReadHistory with an optional selection and order. Unless where is nil, the page has only the executions that
+// match, so it may be short or empty and still have a next cursor.
+func ReadSelectedHistory(r Reader, job JobRef, where *storagev1.Selection, isNewestFirst bool, cursor []byte, limit int) *History {
+	return query.ReadSelectedHistory(r, job, where, isNewestFirst, cursor, limit)
 }

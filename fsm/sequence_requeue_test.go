@@ -155,7 +155,7 @@ func TestAListByKeyPagesThroughASequenceInOrder(t *testing.T) {
 	var listed []string
 	for cursor, more := []byte(nil), true; more; more = cursor != nil {
 		var page []*storagev1.Execution
-		page, cursor = ListExecutions(r.s, ExecutionFilter{Tenant: "t", SequenceKey: "s"}, cursor, 1, 1)
+		page, cursor = ListExecutions(r.s, &storagev1.Selection{Tenant: "t", SequenceKey: "s"}, cursor, 1, 1)
 		for _, e := range page {
 			listed = append(listed, e.JobId+" "+state(e.State))
 		}

@@ -23,7 +23,7 @@ func ScanBlocked(r Reader, e *storagev1.Execution, fn func(jobID string) bool) {
 }
 
 // ScanDeadMembers examines up to maxRows dead letters that hold a position in a sequence, and calls fn for those that match.
-func ScanDeadMembers(r Reader, filter ExecutionFilter, maxRows int, fn func(*storagev1.Execution)) {
+func ScanDeadMembers(r Reader, filter *storagev1.Selection, maxRows int, fn func(*storagev1.Execution)) {
 	query.ScanDeadMembers(r, filter, maxRows, fn)
 }
 

@@ -214,7 +214,7 @@ func TestMaxElapsedCountsFromTheFirstAttemptAfterAReleaseOrRequeue(t *testing.T)
 
 func TestAWorkersOwnReportOfARecordedTimeoutIsNotLate(t *testing.T) {
 	s := newTimedShard(t, "create at=1s timeout=5s attempts=1", fireAndClaim, "advance now=6s")
-	dead, _ := ListDead(s.s, ExecutionFilter{Tenant: "t"}, nil, 1, 10)
+	dead, _ := ListExecutions(s.s, selectState("t", storagev1.ExecutionState_EXECUTION_STATE_DEAD), nil, 1, 10)
 	id := ExecutionID(dead[0])
 	_, hint, _ := Find(s.s, id)
 	for _, c := range []struct {

@@ -8,7 +8,7 @@ import (
 // SaveJobs reads the jobs that match a filter from a backup's shard, as the items of UndeleteJobs and in the order in which to restore
 // them. visit gets each part of a job, with descriptions of what had to be omitted, and returns whether it wants the job's next part.
 // Its first error ends the call.
-func SaveJobs(r Reader, f *storagev1.Filter, visit func(part *storagev1.SavedJob, omitted []string) (wantsMore bool, err error)) error {
+func SaveJobs(r Reader, f *storagev1.Selection, visit func(part *storagev1.SavedJob, omitted []string) (wantsMore bool, err error)) error {
 	return undelete.Save(r, f, visit)
 }
 

@@ -14,7 +14,7 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-func savedParts(t failer, backup *memState, f *storagev1.Filter) (parts []*storagev1.SavedJob) {
+func savedParts(t failer, backup *memState, f *storagev1.Selection) (parts []*storagev1.SavedJob) {
 	err := SaveJobs(backup, f, func(part *storagev1.SavedJob, _ []string) (bool, error) {
 		parts = append(parts, part)
 		return true, nil
@@ -32,7 +32,7 @@ func undeleteCommand(parts ...*storagev1.SavedJob) *storagev1.Command {
 // deleteAfterBackup saves a tenant's jobs, plays up to n entries, and deletes the jobs or the tenant. Days may pass after that.
 func (r *recorder) deleteAfterBackup(t *testing.T, n int) []*storagev1.SavedJob {
 	f := &storagev1.Filter{Tenant: r.tenant()}
-	parts := savedParts(t, r.s.clone(), f)
+	parts := savedParts(t, r.s.clone(), &storagev1.Selection{Tenant: f.Tenant})
 	r.play(pick(r, 0, n))
 	if id := fmt.Sprint("mistake-", len(r.log)); r.oneIn(2) {
 		r.deleteNamedTenant(f.Tenant)
@@ -134,7 +134,7 @@ func (m *modelTest) deleteAndUndelete(j *modelJob) {
 	if m.hasWorkflows || j.sequence != nil || j.cron || slices.ContainsFunc(m.executions, isUnsuitable) {
 		return
 	}
-	parts := slices.DeleteFunc(savedParts(m.t, m.s.clone(), &storagev1.Filter{Tenant: "t", IdPrefix: j.id}),
+	parts := slices.DeleteFunc(savedParts(m.t, m.s.clone(), &storagev1.Selection{Tenant: "t", IdPrefix: j.id}),
 		func(part *storagev1.SavedJob) bool { return part.JobId != j.id })
 	hints, _ := LiveExecutionKeys(m.s, "t", j.id, MaxBatch)
 	m.must(&storagev1.Command{DeleteJob: &storagev1.DeleteJob{Tenant: "t", JobId: j.id, Hints: hints}})

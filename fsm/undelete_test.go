@@ -18,7 +18,7 @@ func outcomeOf(item Item) string {
 
 func (r orderingShard) backUp() []*storagev1.SavedJob {
 	r.now++
-	return savedParts(r.t, r.s.clone(), &storagev1.Filter{Tenant: "t"})
+	return savedParts(r.t, r.s.clone(), &storagev1.Selection{Tenant: "t"})
 }
 
 // undelete restores parts one at a time. Each must have the wanted outcome, which a preview must predict.
@@ -272,7 +272,7 @@ func TestUndeleteCopiesARunOf248Steps(t *testing.T) {
 		r.listItems(fmt.Sprint(steps - 1))
 		r.leaseAll()
 		var got string
-		err := SaveJobs(r.s, &storagev1.Filter{Tenant: "t"}, func(_ *storagev1.SavedJob, omitted []string) (bool, error) {
+		err := SaveJobs(r.s, &storagev1.Selection{Tenant: "t"}, func(_ *storagev1.SavedJob, omitted []string) (bool, error) {
 			got, _, _ = strings.Cut(strings.Join(omitted, ""), " of execution")
 			return true, nil
 		})

@@ -245,7 +245,7 @@ func TestLastRunsScanTheLeasesOnceAndStopAtTheirBudget(t *testing.T) {
 	s := newScene(t, 1)
 	s.startInQueue("q", "a", 50)
 	r := scanCounter{s.b.shard(1).state, map[byte]int{}}
-	views, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: limits.DefaultName}, nil, 100, 1000)
+	views, _ := fsm.ListJobs(r, fsm.JobQuery{Where: &storagev1.Selection{Tenant: limits.DefaultName}}, nil, 100, 1000)
 	check := func(i int, last *storagev1.Execution, _ bool) {
 		if last.GetJobId() != views[i].JobID {
 			t.Errorf("the last run of %s is %v", views[i].JobID, last)

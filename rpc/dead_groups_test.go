@@ -133,7 +133,7 @@ func TestAScanOfDeadLettersStopsAtItsLimits(t *testing.T) {
 	for _, c := range []struct{ rows, bytes, want int }{{3, 1 << 20, 3}, {2, 1 << 20, 2}, {3, 1, 1}} {
 		err := s.services.backlog.Shards.View(t.Context(), 1, false, func(r fsm.Reader) error {
 			found := 0
-			more := fsm.ScanDead(r, fsm.ExecutionFilter{Tenant: limits.DefaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
+			more := fsm.ScanDead(r, &storagev1.Selection{Tenant: limits.DefaultName}, c.rows, c.bytes, func(*storagev1.Execution) { found++ })
 			if found != c.want || more != (c.want < 3) {
 				t.Errorf("%+v: found %d, more: %t", c, found, more)
 			}

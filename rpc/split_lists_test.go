@@ -221,7 +221,8 @@ func TestASplitDuringAReadDoesNotChangeItsResult(t *testing.T) {
 			return must(s.services.activity.GetUpcomingLoad(ctx, &carillonv1.GetUpcomingLoadRequest{Horizon: durationpb.New(3 * time.Hour)})).Buckets
 		},
 		"elsewhere": func(s *splitScene) any {
-			return must(query.HasExecutionElsewhere(ctx, s.node, &storagev1.Filter{Tenant: limits.DefaultName}, func(string) bool { return false }))
+			tenant := &storagev1.Selection{Tenant: limits.DefaultName}
+			return must(query.HasExecutionElsewhere(ctx, s.node, tenant, func(string) bool { return false }))
 		},
 		"finished jobs": func(s *splitScene) any {
 			jobs := map[int]fsm.JobRef{}

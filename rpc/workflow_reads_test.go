@@ -101,7 +101,8 @@ func TestAStepInAnotherQueueIsElsewhere(t *testing.T) {
 	s := newScene(t, 1)
 	must(s.finish(s.claimOne(fanOutJob()), &carillonv1.Succeeded{Result: []byte("0")}))
 	rows := s.b.shard(1).state
-	if !fsm.HasExecutionElsewhere(rows, &storagev1.Filter{Tenant: "default", Queue: "default"}, func(q string) bool { return q == "mail" }) {
+	inDefault := &storagev1.Selection{Tenant: "default", Queue: "default"}
+	if !fsm.HasExecutionElsewhere(rows, inDefault, func(q string) bool { return q == "mail" }) {
 		t.Error("the step in mail was not found")
 	}
 }

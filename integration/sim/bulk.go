@@ -71,7 +71,7 @@ func (in *entry) taskStarted(cmd *storagev1.StartTask, rows fsm.Reader) {
 		}
 	}
 	if !deletes {
-		found, _ := fsm.ListExecutions(rows, fsm.ExecutionFilter{Tenant: f.Tenant, Queue: f.Queue}, nil, math.MaxInt32, math.MaxInt32)
+		found, _ := fsm.ListExecutions(rows, &storagev1.Selection{Tenant: f.Tenant, Queue: f.Queue}, nil, math.MaxInt32, math.MaxInt32)
 		for _, e := range found {
 			id, j := fsm.IdentityOf(e), fsm.ReadJob(rows, e.Tenant, e.JobId)
 			x := in.s.executions[id]

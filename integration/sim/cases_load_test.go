@@ -118,7 +118,7 @@ func TestCaseW8ManyDeadLetters(t *testing.T) {
 			for first := true; first || cursor != nil; first = false {
 				s.ask(shard, &storagev1.Command{Housekeep: &storagev1.Housekeep{}})
 				s.until("every shard is led", s.led)
-				page, cursor = fsm.ListDead(s.leader(shard).rows(shard), fsm.ExecutionFilter{Tenant: tenants[0]}, cursor, 700, n)
+				page, cursor = fsm.ListExecutions(s.leader(shard).rows(shard), &storagev1.Selection{Tenant: tenants[0], States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}}, cursor, 700, n)
 				for _, e := range page {
 					listed++
 					seen[e.JobId] = true

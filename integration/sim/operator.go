@@ -41,7 +41,7 @@ func oneOf[T any](c *cluster, choices ...T) T { return choices[c.rng.IntN(len(ch
 func (w *crew) findExecutions(state storagev1.ExecutionState) (shard uint32, ids []string) {
 	shard = w.c.randomShard()
 	if n := w.leader(shard); n != nil {
-		found, _ := fsm.ListExecutions(n.rows(shard), fsm.ExecutionFilter{State: state}, nil, 3, fsm.MaxBatch)
+		found, _ := fsm.ListExecutions(n.rows(shard), &storagev1.Selection{States: []storagev1.ExecutionState{state}}, nil, 3, fsm.MaxBatch)
 		for _, e := range found {
 			ids = append(ids, fsm.ExecutionID(e))
 		}

@@ -61,7 +61,7 @@ func (in *entry) quarantine(cmd *storagev1.Command, r fsm.Result) {
 
 // noteRetries records when the retrying executions in a backup of the shard are due.
 func (s *shardModel) noteRetries(rows fsm.Reader) {
-	filter := fsm.ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_RETRYING}
+	filter := &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}}
 	retrying, _ := fsm.ListExecutions(rows, filter, nil, math.MaxInt32, math.MaxInt32)
 	for _, e := range retrying {
 		x := s.executions[fsm.IdentityOf(e)]
@@ -97,7 +97,7 @@ func (in *entry) released(rows fsm.Reader) {
 			in.c.fail("Q2: shard %d was released with %s unfinished", in.shard, id)
 		}
 	}
-	waiting, _ := fsm.ListExecutions(rows, fsm.ExecutionFilter{State: storagev1.ExecutionState_EXECUTION_STATE_WAITING}, nil, fsm.MaxBatch, math.MaxInt32)
+	waiting, _ := fsm.ListExecutions(rows, &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_WAITING}}, nil, fsm.MaxBatch, math.MaxInt32)
 	for _, e := range waiting {
 		if e.NominalMs <= in.release.UntilMs && isOld(e.JobId) {
 			in.c.fail("Q2: shard %d was released with %s due", in.shard, fsm.ExecutionID(e))

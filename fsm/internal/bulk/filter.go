@@ -74,7 +74,7 @@ func validFilterTask(c *storagev1.StartTask) *result.Refusal {
 		return result.Invalid("filter.id_prefix", "malformed")
 	case len(f.Labels) > bound.MaxSelectors || slices.ContainsFunc(f.Labels, tooLong):
 		return result.Invalid("filter.label", "has too many labels, or one that is too long")
-	case !filters.SameFilter(f, &storagev1.Filter{Tenant: f.Tenant, Queue: f.Queue}):
+	case f.JobId != "" || f.BeforeMs != 0 || f.ErrorContains != "" || f.Reason != storagev1.DeadReason_DEAD_REASON_UNSPECIFIED:
 		return result.Invalid("filter", "has a field that applies only to dead letters")
 	case f.Selection == nil && c.Kind == storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS:
 		return result.Invalid("where", "missing")
@@ -141,13 +141,12 @@ func (d jobDeleter) Visit(key []byte) {
 	}
 	t, j := d.task, rows.JobAt(d.Tx, key)
 	t.SeenCount++
-	queue := rows.JobQueue(j)
-	if t.Filter.Queue != "" && t.Filter.Queue != queue || !filters.MatchesAll(t.Filter.Labels, j.Labels) {
+	tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
+	if !filters.SelectsJob(filters.JobsOf(t.Filter), keys.JobRef{Tenant: tenant, JobID: jobID}, rows.JobQueue(j), j.Labels) {
 		return
 	}
 	t.DoneCount++
 	if !t.DryRun {
-		tenant, jobID, _ := keys.ParseJob(key, keys.KindJob)
 		d.remove(tenant, jobID, j)
 	}
 }

@@ -2,6 +2,7 @@ package deadletters
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -135,22 +136,13 @@ func (dl *Queue) scan(t *storagev1.Task, prefix []byte, limit int, hasBudget fun
 
 // selects reports whether a dead letter matches the task's filter, and existed when the task started.
 func (dl *Queue) selects(t *storagev1.Task, e *storagev1.Execution) bool {
-	f := t.Filter
+	s := filters.DeadLettersOf(t.Filter, dl.Tx.Meta.Level)
 	// An undelete can bring an error's location to a level whose other replicas know only the groups by pattern.
-	group := dl.groupOf(f)
-	if group != "" && dl.Tx.Meta.Level < bound.SelectionLevel {
-		if group != filters.DeadGroupID(spec.DeadReason(e), filters.ErrorPattern(e.Error)) {
-			return false
-		}
+	isByPattern := s.Group != "" && dl.Tx.Meta.Level < bound.SelectionLevel
+	if isByPattern && s.Group != filters.DeadGroupID(spec.DeadReason(e), filters.ErrorPattern(e.Error)) {
+		return false
 	}
-	s := f.GetSelection()
-	if s == nil {
-		s = &storagev1.Selection{
-			Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(), BeforeMs: f.GetBeforeMs(), DeadReason: f.GetReason(),
-			ErrorContains: f.GetErrorContains(), Group: group, SequenceKey: dl.sequenceKeyOf(f),
-		}
-	}
-	return e.FinishedMs <= t.CreatedMs && !dl.mayStartTwice(t, e) && filters.Selects(dl.Tx, s, e)
+	return e.FinishedMs <= t.CreatedMs && !dl.mayStartTwice(t, e) && filters.Selects(dl.Tx, cmp.Or(t.Filter.GetSelection(), s), e)
 }
 
 // mayStartTwice reports whether t is a requeue from a backup, and e is at-most-once work that it may have started in the old cluster.
@@ -169,23 +161,6 @@ func (dl *Queue) count(t *storagev1.Task, item result.Item) {
 
 // SameSelection reports whether two filters select the same dead letters.
 func (dl *Queue) SameSelection(a, b *storagev1.Filter) bool {
-	return filters.SameFilter(a, b) && dl.groupOf(a) == dl.groupOf(b) && dl.sequenceKeyOf(a) == dl.sequenceKeyOf(b) &&
-		proto.Equal(a.GetSelection(), b.GetSelection())
-}
-
-// groupOf returns the group that a task's filter selects. Replicas below JobFeaturesLevel
-// may not know the field.
-func (dl *Queue) groupOf(f *storagev1.Filter) string {
-	if !dl.Tx.HasJobFeatures() {
-		return ""
-	}
-	return f.GetDeadGroup()
-}
-
-// sequenceKeyOf is like groupOf, for the sequence key.
-func (dl *Queue) sequenceKeyOf(f *storagev1.Filter) string {
-	if dl.Tx.Meta.Level < bound.OrderedRequeueLevel {
-		return ""
-	}
-	return f.GetSequenceKey()
+	level := dl.Tx.Meta.Level
+	return proto.Equal(filters.DeadLettersOf(a, level), filters.DeadLettersOf(b, level)) && proto.Equal(a.GetSelection(), b.GetSelection())
 }

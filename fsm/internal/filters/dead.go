@@ -138,9 +138,3 @@ func DropOrderPayload(o *storagev1.DeadLetterOrder) {
 func OrderConflict(fields []string) *result.Refusal {
 	return result.Conflict(fields, "the request id was already used by a requeue with different changes")
 }
-
-// SameFilter compares the fields that select dead letters, except for the group and the sequence key.
-func SameFilter(a, b *storagev1.Filter) bool {
-	return a.GetTenant() == b.GetTenant() && a.GetQueue() == b.GetQueue() && a.GetJobId() == b.GetJobId() &&
-		a.GetBeforeMs() == b.GetBeforeMs() && a.GetErrorContains() == b.GetErrorContains() && a.GetReason() == b.GetReason()
-}

@@ -1,3 +1,6 @@
+// Package filters decides which jobs and executions a storagev1.Selection selects. That is the server's only filter: package
+// rpc/internal/validate translates the filters of requests into it, and this package translates those of stored tasks. Lists, access checks
+// and tasks share the result, so that they agree. It has no state.
 package filters
 
 import (
@@ -5,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
@@ -25,19 +29,40 @@ func SelectsAttempt(r rows.Reader, s *storagev1.Selection, e *storagev1.Executio
 		(s.Group == "" || f.hasGroup(s.Group))
 }
 
+// SelectsJob reports whether a job in a queue matches a selection's tenant, queue, job id, id prefix and labels.
+func SelectsJob(s *storagev1.Selection, job keys.JobRef, queue string, labels []*storagev1.KeyValue) bool {
+	return matchesNames(s, job.Tenant, job.JobID, queue) && MatchesAll(s.Labels, labels)
+}
+
+func matchesNames(s *storagev1.Selection, tenant, jobID, queue string) bool {
+	return (s.Tenant == "" || s.Tenant == tenant) && (s.Queue == "" || s.Queue == queue) &&
+		(s.JobId == "" || s.JobId == jobID) && strings.HasPrefix(jobID, s.IdPrefix)
+}
+
+// MatchesAll reports whether every selector matches one of the labels.
+func MatchesAll(selectors []*storagev1.LabelSelector, labels []*storagev1.KeyValue) bool {
+	for _, want := range selectors {
+		if !hasLabel(labels, want.Key, want.Value, want.AnyValue) {
+			return false
+		}
+	}
+	return true
+}
+
+func hasLabel(labels []*storagev1.KeyValue, key, value string, anyValue bool) bool {
+	return slices.ContainsFunc(labels, func(l *storagev1.KeyValue) bool { return l.Key == key && (anyValue || l.Value == value) })
+}
+
 // matchesExecution compares the fields that do not depend on an attempt. Those that read other rows come last.
 func matchesExecution(r rows.Reader, s *storagev1.Selection, e *storagev1.Execution) bool {
-	return (s.Tenant == "" || s.Tenant == e.Tenant) &&
-		(s.Queue == "" || s.Queue == e.Template.GetQueue()) &&
-		(s.JobId == "" || s.JobId == e.JobId) &&
-		strings.HasPrefix(e.JobId, s.IdPrefix) &&
+	return matchesNames(s, e.Tenant, e.JobId, e.Template.GetQueue()) &&
 		(len(s.States) == 0 || slices.Contains(s.States, stateOf(e))) &&
 		(s.Kind == storagev1.ExecutionKind_EXECUTION_KIND_UNSPECIFIED || s.Kind == e.Kind) &&
 		(s.Suspended == nil || *s.Suspended == (e.Suspension != nil)) &&
 		(!s.Failing || isFailing(e)) &&
 		(s.DeadReason == storagev1.DeadReason_DEAD_REASON_UNSPECIFIED || s.DeadReason == spec.DeadReason(e)) &&
 		(s.SequenceKey == "" || s.SequenceKey == e.Template.GetSequence().GetKey()) &&
-		(s.Handler == "" || HasLabel(e.Template.GetHeaders(), jobheader.Handler, s.Handler, false)) &&
+		(s.Handler == "" || hasLabel(e.Template.GetHeaders(), jobheader.Handler, s.Handler, false)) &&
 		(s.Task == "" || hasTask(r, s, e)) &&
 		(len(s.Labels) == 0 || jobHasLabels(r, e, s.Labels))
 }
@@ -52,8 +77,12 @@ func IsFinal(state storagev1.ExecutionState) bool {
 	return state >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 }
 
-// MayHaveState reports whether an execution in this state can match a selection. Scans use it to skip key spaces.
-func MayHaveState(s *storagev1.Selection, state storagev1.ExecutionState) bool {
+// MayHaveState reports whether an execution in one of the states can match a selection. Scans use it to skip key spaces.
+func MayHaveState(s *storagev1.Selection, states ...storagev1.ExecutionState) bool {
+	return slices.ContainsFunc(states, func(state storagev1.ExecutionState) bool { return mayHaveState(s, state) })
+}
+
+func mayHaveState(s *storagev1.Selection, state storagev1.ExecutionState) bool {
 	isDead := state == storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	mayFail := isDead || state == storagev1.ExecutionState_EXECUTION_STATE_RETRYING ||
 		state == storagev1.ExecutionState_EXECUTION_STATE_READY || state == storagev1.ExecutionState_EXECUTION_STATE_LEASED

@@ -1,5 +1,3 @@
-// Package filters decides which jobs, executions and dead letters a filter or a task selects. Lists
-// and bulk tasks share it, so that they agree. It has no state.
 package filters
 
 import (
@@ -8,6 +6,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -20,20 +19,25 @@ import (
 // later has a higher one, in Job.incarnation or Execution.created_after. Unlike a time,
 // that also orders what happens within one millisecond.
 
-func MatchesAll(selectors []*storagev1.LabelSelector, labels []*storagev1.KeyValue) bool {
-	for _, want := range selectors {
-		if !HasLabel(labels, want.Key, want.Value, want.AnyValue) {
-			return false
-		}
-	}
-	return true
+// JobsOf translates a stored filter, which may be nil, into the selection of jobs that it stands for.
+func JobsOf(f *storagev1.Filter) *storagev1.Selection {
+	return &storagev1.Selection{Tenant: f.GetTenant(), Queue: f.GetQueue(), IdPrefix: f.GetIdPrefix(), Labels: f.GetLabels()}
 }
 
-// HasLabel reports whether one of the labels has the key and, unless any will do, the value.
-func HasLabel(labels []*storagev1.KeyValue, key, value string, anyValue bool) bool {
-	return slices.ContainsFunc(labels, func(l *storagev1.KeyValue) bool {
-		return l.Key == key && (anyValue || l.Value == value)
-	})
+// DeadLettersOf translates the filter of a requeue or a purge, which may be nil. It leaves out the fields that a replica at the shard's
+// level may not know.
+func DeadLettersOf(f *storagev1.Filter, level uint32) *storagev1.Selection {
+	s := &storagev1.Selection{
+		Tenant: f.GetTenant(), Queue: f.GetQueue(), JobId: f.GetJobId(), BeforeMs: f.GetBeforeMs(), DeadReason: f.GetReason(),
+		ErrorContains: f.GetErrorContains(),
+	}
+	if level >= bound.JobFeaturesLevel {
+		s.Group = f.GetDeadGroup()
+	}
+	if level >= bound.OrderedRequeueLevel {
+		s.SequenceKey = f.GetSequenceKey()
+	}
+	return s
 }
 
 func IsFilterTask(kind storagev1.TaskKind) bool {
@@ -74,9 +78,7 @@ func cancelKinds(s *storagev1.Selection) []byte {
 	if s == nil {
 		return cancelOrder
 	}
-	kinds := slices.DeleteFunc(slices.Clone(cancelOrder), func(kind byte) bool {
-		return !slices.ContainsFunc(statesIn[kind], func(state storagev1.ExecutionState) bool { return MayHaveState(s, state) })
-	})
+	kinds := slices.DeleteFunc(slices.Clone(cancelOrder), func(kind byte) bool { return !MayHaveState(s, statesIn[kind]...) })
 	if len(kinds) == 0 {
 		return cancelOrder[:1]
 	}
@@ -151,11 +153,9 @@ func LastIncarnationAt(t *storagev1.Task, slot uint16) uint64 {
 	return t.SlotIncarnations[after-1].LastIncarnation
 }
 
-// ReleaseCovers reports whether a release task covers a job.
+// ReleaseCovers reports whether a release task covers a job. Its filter has no id prefix.
 func ReleaseCovers(t *storagev1.Task, tenant string, j *storagev1.Job) bool {
-	f := t.Filter
-	return (f.GetTenant() == "" || f.GetTenant() == tenant) && (f.GetQueue() == "" || f.GetQueue() == j.Template.GetQueue()) &&
-		MatchesAll(f.GetLabels(), j.Labels)
+	return SelectsJob(JobsOf(t.Filter), keys.JobRef{Tenant: tenant}, j.Template.GetQueue(), j.Labels)
 }
 
 // IsRelease reports whether t is an unfinished release task of a queue, tenant or rule

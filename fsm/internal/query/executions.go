@@ -151,7 +151,7 @@ func RetryResult(r rows.Reader, id keys.Identity, idempotencyKey string) *storag
 	return e
 }
 
-func HasExecutionElsewhere(r rows.Reader, filter *storagev1.Filter, isElsewhere func(queue string) bool) bool {
+func HasExecutionElsewhere(r rows.Reader, filter *storagev1.Selection, isElsewhere func(queue string) bool) bool {
 	if !mayHaveSteps(r, filter) && !anyMayHaveMoved(r, filter) {
 		return false
 	}
@@ -169,7 +169,7 @@ func HasExecutionElsewhere(r rows.Reader, filter *storagev1.Filter, isElsewhere 
 }
 
 // filterPrefix starts the keys of a kind that can belong to the jobs of a filter.
-func filterPrefix(kind byte, filter *storagev1.Filter) []byte {
+func filterPrefix(kind byte, filter *storagev1.Selection) []byte {
 	if filter.JobId != "" {
 		return keys.OfJob(kind, filter.Tenant, filter.JobId)
 	}
@@ -177,7 +177,7 @@ func filterPrefix(kind byte, filter *storagev1.Filter) []byte {
 }
 
 // mayHaveSteps is false if no job that matches filter has a workflow run, whose steps can be in any queue.
-func mayHaveSteps(r rows.Reader, filter *storagev1.Filter) bool {
+func mayHaveSteps(r rows.Reader, filter *storagev1.Selection) bool {
 	prefix := filterPrefix(keys.KindRun, filter)
 	key, _ := rows.First(r, prefix, keys.PrefixEnd(prefix))
 	return key != nil
@@ -185,16 +185,16 @@ func mayHaveSteps(r rows.Reader, filter *storagev1.Filter) bool {
 
 // anyMayHaveMoved is false if the rows of the jobs that match filter rule out an execution
 // in another queue. It only saves a search, so it reads far fewer rows than one.
-func anyMayHaveMoved(r rows.Reader, filter *storagev1.Filter) (moved bool) {
+func anyMayHaveMoved(r rows.Reader, filter *storagev1.Selection) (moved bool) {
 	meta := rows.ReadMeta(r)
 	if filter.JobId != "" {
 		j := rows.ReadJob(r, filter.Tenant, filter.JobId)
 		return j != nil && mayHaveMoved(meta, j)
 	}
-	f, prefix := search.NewFinder(r, bound.MaxHintRows/10), append(keys.TenantPrefix(keys.KindJob, filter.Tenant), filter.IdPrefix...)
-	rows.ScanPrefix(r, prefix, func(key, value []byte) bool {
-		_, j := rows.PeekJob(key, value)
-		moved = !f.Spend() || hasQueueAndLabels(j, filter) && mayHaveMoved(meta, j)
+	f := search.NewFinder(r, bound.MaxHintRows/10)
+	rows.ScanPrefix(r, filterPrefix(keys.KindJob, filter), func(key, value []byte) bool {
+		job, j := rows.PeekJob(key, value)
+		moved = !f.Spend() || selectsLiveJob(filter, job, j) && mayHaveMoved(meta, j)
 		return !moved
 	})
 	return moved
@@ -212,14 +212,14 @@ func mayHaveMoved(meta *storagev1.Meta, j *storagev1.Job) bool {
 	return redefined || unrecorded || j.PurgedToMs != 0
 }
 
-func hasQueueAndLabels(j *storagev1.Job, filter *storagev1.Filter) bool {
-	return j.State != storagev1.JobState_JOB_STATE_DELETED && rows.JobQueue(j) == filter.Queue && filters.MatchesAll(filter.Labels, j.Labels)
+func selectsLiveJob(s *storagev1.Selection, job keys.JobRef, j *storagev1.Job) bool {
+	return j.State != storagev1.JobState_JOB_STATE_DELETED && filters.SelectsJob(s, job, rows.JobQueue(j), j.Labels)
 }
 
 // elsewhereSearch is one call of HasExecutionElsewhere.
 type elsewhereSearch struct {
 	*search.Finder
-	filter      *storagev1.Filter
+	filter      *storagev1.Selection
 	isElsewhere func(queue string) bool
 	found       bool
 }
@@ -252,5 +252,5 @@ func (s *elsewhereSearch) matches(key []byte) bool {
 		return false
 	}
 	j := rows.ReadJob(s.Rows, e.Tenant, e.JobId)
-	return j.GetIncarnation() == e.Incarnation && hasQueueAndLabels(j, s.filter)
+	return j.GetIncarnation() == e.Incarnation && selectsLiveJob(s.filter, keys.JobRef{Tenant: e.Tenant, JobID: e.JobId}, j)
 }

@@ -2,6 +2,7 @@ package query
 
 import (
 	"bytes"
+	"cmp"
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
@@ -13,25 +14,25 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// JobFilter selects jobs. Empty fields match all; deleted jobs only when their state is asked for.
-type JobFilter struct {
-	Tenant   string
-	Queue    string
-	State    storagev1.JobState
-	IDPrefix string
-	Labels   []LabelFilter
+// JobQuery selects jobs of one tenant.
+type JobQuery struct {
+	// Where has the tenant, and may have a queue, an id prefix and labels.
+	Where *storagev1.Selection
+	// State is unspecified for all jobs that are not deleted.
+	State storagev1.JobState
 	// Recurring leaves out one-shot jobs.
 	Recurring bool
 }
 
-// LabelFilter asks for a label, of any value or of one.
-type LabelFilter struct {
-	Key, Value string
-	AnyValue   bool
+// WithIDPrefix returns a copy of q with another id prefix.
+func (q JobQuery) WithIDPrefix(prefix string) JobQuery {
+	q.Where = q.Where.CloneVT()
+	q.Where.IdPrefix = prefix
+	return q
 }
 
-func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
-	prefix := append(keys.TenantPrefix(keys.KindJob, filter.Tenant), filter.IDPrefix...)
+func ListJobs(r rows.Reader, q JobQuery, cursor []byte, limit, budget int) (jobs []JobView, next []byte) {
+	prefix := filterPrefix(keys.KindJob, q.Where)
 	start := prefix
 	if bytes.HasPrefix(cursor, prefix) {
 		start = cursor
@@ -40,7 +41,7 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 	// all.
 	f, size := search.NewFinder(r, 0), 0
 	hidden := hiddenRowsOf(r, budget)
-	filter.scan(r, start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
+	q.scan(r, start, keys.PrefixEnd(prefix), func(key, value []byte) bool {
 		if hidden.maySkip() {
 			_, j := rows.DecodeJob(key, value)
 			if hidden.skip(rows.JobQueue(j)) {
@@ -51,14 +52,14 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 			next = bytes.Clone(key)
 			return false
 		}
-		if filter.Recurring && rows.IsOneShotRow(value) {
+		if q.Recurring && rows.IsOneShotRow(value) {
 			return true
 		}
 		job, j := rows.DecodeJob(key, value)
-		if !filter.mayMatch(j) {
+		if !q.mayMatch(job, j) {
 			return true
 		}
-		if v := ViewOf(f, job.Tenant, job.JobID, rows.WholeJob(r, key, j), filter.Queue != ""); filter.matches(&v) {
+		if v := ViewOf(f, job.Tenant, job.JobID, rows.WholeJob(r, key, j), q.Where.Queue != ""); q.matches(&v) {
 			jobs, size = append(jobs, v), size+v.Job.SizeVT() // the steps of a workflow can be large
 		}
 		return true
@@ -67,8 +68,8 @@ func ListJobs(r rows.Reader, filter JobFilter, cursor []byte, limit, budget int)
 }
 
 // scan visits the rows of the jobs in a range. It uses the index of recurring jobs if that has all that can match.
-func (f *JobFilter) scan(r rows.Reader, start, end []byte, visit func(key, value []byte) bool) {
-	if f.Recurring && f.State != storagev1.JobState_JOB_STATE_DELETED && rows.ReadMeta(r).RecurringIndexed {
+func (q *JobQuery) scan(r rows.Reader, start, end []byte, visit func(key, value []byte) bool) {
+	if q.Recurring && q.State != storagev1.JobState_JOB_STATE_DELETED && rows.ReadMeta(r).RecurringIndexed {
 		rows.ScanIndexedJobs(r, start, end, visit)
 		return
 	}
@@ -76,47 +77,30 @@ func (f *JobFilter) scan(r rows.Reader, start, end []byte, visit func(key, value
 }
 
 // mayMatch applies the filters that need only the job's row.
-func (f *JobFilter) mayMatch(j *storagev1.Job) bool {
-	if (j.State == storagev1.JobState_JOB_STATE_DELETED) != (f.State == storagev1.JobState_JOB_STATE_DELETED) {
+func (q *JobQuery) mayMatch(job keys.JobRef, j *storagev1.Job) bool {
+	if (j.State == storagev1.JobState_JOB_STATE_DELETED) != (q.State == storagev1.JobState_JOB_STATE_DELETED) {
 		return false
 	}
-	if series.IsOneShot(j) && f.Queue != "" && j.Queue != f.Queue {
-		return false
-	}
-	if j.PhaseMs != 0 && (f.Queue != "" && f.Queue != rows.JobQueue(j) || f.State != storagev1.JobState_JOB_STATE_UNSPECIFIED && f.State != j.State) {
-		return false
-	}
-	return hasLabels(j, f.Labels)
+	return (j.PhaseMs == 0 || q.hasState(j.State)) && filters.SelectsJob(q.Where, job, rows.JobQueue(j), j.Labels)
 }
 
-func hasLabels(j *storagev1.Job, labels []LabelFilter) bool {
-	for _, want := range labels {
-		if !filters.HasLabel(j.Labels, want.Key, want.Value, want.AnyValue) {
-			return false
-		}
-	}
-	return true
+// matches applies the filters that a one-shot job's execution decides.
+func (q *JobQuery) matches(v *JobView) bool {
+	return q.hasState(v.State) && (q.Where.Queue == "" || q.Where.Queue == v.Job.Template.GetQueue())
 }
 
-func (f *JobFilter) matches(v *JobView) bool {
-	return (f.State == storagev1.JobState_JOB_STATE_UNSPECIFIED || f.State == v.State) &&
-		(f.Queue == "" || f.Queue == v.Job.Template.GetQueue())
-}
-
-func ListExecutions(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
-	return ListExecutionsByLabel(r, filter, nil, cursor, limit, budget)
+func (q *JobQuery) hasState(state storagev1.JobState) bool {
+	return q.State == storagev1.JobState_JOB_STATE_UNSPECIFIED || q.State == state
 }
 
 // jobLookupCost is how many scanned rows the lookup of an execution's job counts as.
 const jobLookupCost = 8
 
-func ListExecutionsByLabel(
-	r rows.Reader, filter ExecutionFilter, labels []LabelFilter, cursor []byte, limit, budget int,
-) (found []*storagev1.Execution, next []byte) {
-	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: filter, limit: limit, hidden: hiddenRowsOf(r, budget)}
-	matches := filter.matcher(lookups{r, w.Finder}, labels)
+func ListExecutions(r rows.Reader, s *storagev1.Selection, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
+	w := walk{Finder: search.NewFinder(r, max(budget, 1)), filter: s, limit: limit, hidden: hiddenRowsOf(r, budget)}
+	var charged rows.Reader = lookups{r, w.Finder}
 	next = w.run(cursor, func(e *storagev1.Execution, _ *storagev1.RangeVerdict, late bool) bool {
-		if e == nil || late || !matches(e) {
+		if e == nil || late || !filters.Selects(charged, s, e) {
 			return false
 		}
 		found = append(found, e)
@@ -136,11 +120,6 @@ func (l lookups) Get(key []byte) ([]byte, bool) {
 	return l.Reader.Get(key)
 }
 
-func ListDead(r rows.Reader, filter ExecutionFilter, cursor []byte, limit, budget int) (found []*storagev1.Execution, next []byte) {
-	filter.State = storagev1.ExecutionState_EXECUTION_STATE_DEAD
-	return ListExecutions(r, filter, cursor, limit, budget)
-}
-
 // History is a page of the outcomes of a job's occurrences.
 type History struct {
 	// Executions includes those that have not ended.
@@ -156,28 +135,32 @@ type History struct {
 const maxHistoryRows = 20_000
 
 // ReadSelectedHistory implements fsm.ReadSelectedHistory.
-func ReadSelectedHistory(r rows.Reader, f ExecutionFilter, isNewestFirst bool, cursor []byte, limit int) *History {
+func ReadSelectedHistory(
+	r rows.Reader, job keys.JobRef, where *storagev1.Selection, isNewestFirst bool, cursor []byte, limit int,
+) *History {
 	if isNewestFirst {
-		return readNewestHistory(r, f, cursor, limit)
+		return readNewestHistory(r, job, where, cursor, limit)
 	}
-	h, matches := &History{}, f.matcher(r, nil)
-	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: f, limit: limit, hidden: hiddenRowsOf(r, maxHistoryRows)}
+	// A sequence key would make the walk read the whole sequence.
+	own := cmp.Or(where.CloneVT(), &storagev1.Selection{})
+	own.Tenant, own.JobId, own.SequenceKey = job.Tenant, job.JobID, ""
+	h := &History{}
+	w := walk{Finder: search.NewFinder(r, maxHistoryRows), filter: own, limit: limit, hidden: hiddenRowsOf(r, maxHistoryRows)}
 	h.Next = w.run(cursor, func(e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
-		return h.add(&f, matches, e, v, late)
+		isOwn := e == nil || e.Tenant == job.Tenant && e.JobId == job.JobID
+		return isOwn && h.add(r, where, e, v, late)
 	})
 	return h
 }
 
-// add adds an execution, a range or a late attempt if the history of f has it, and reports whether it did.
-func (h *History) add(
-	f *ExecutionFilter, matches func(*storagev1.Execution) bool, e *storagev1.Execution, v *storagev1.RangeVerdict, late bool,
-) bool {
+// add adds an execution, a range or a late attempt unless where, which may be nil, excludes it. It reports whether it did.
+func (h *History) add(r rows.Reader, where *storagev1.Selection, e *storagev1.Execution, v *storagev1.RangeVerdict, late bool) bool {
 	switch {
-	case f.Selection != nil && (v != nil || late):
+	case where != nil && (v != nil || late || !filters.Selects(r, where, e)):
 		return false
 	case v != nil:
 		h.Verdicts = append(h.Verdicts, v)
-	case !matches(e), rows.IsStep(e) && !late:
+	case rows.IsStep(e) && !late:
 		return false
 	case late:
 		h.Late = append(h.Late, e)
@@ -191,7 +174,7 @@ func (h *History) add(
 // serve as a cursor.
 type walk struct {
 	*search.Finder
-	filter ExecutionFilter
+	filter *storagev1.Selection
 	limit  int
 	hidden hiddenRows
 }
@@ -259,16 +242,16 @@ func (w *walk) spans() []keys.Span {
 		return w.sequenceSpans()
 	}
 	var spans []keys.Span
-	wants := f.mayHaveState
+	wants := func(states ...storagev1.ExecutionState) bool { return filters.MayHaveState(f, states...) }
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_RETRYING) {
-		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindRetrying, f.Tenant, f.JobID)))
+		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindRetrying, f.Tenant, f.JobId)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
-		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobID)))
+		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobId)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_READY, storagev1.ExecutionState_EXECUTION_STATE_BLOCKED,
 		storagev1.ExecutionState_EXECUTION_STATE_RUNNING) {
-		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindHeld, f.Tenant, f.JobID)))
+		spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindHeld, f.Tenant, f.JobId)))
 	}
 	if wants(storagev1.ExecutionState_EXECUTION_STATE_LEASED) {
 		spans = append(spans, keys.PrefixSpan([]byte{keys.KindLeased}))
@@ -278,7 +261,7 @@ func (w *walk) spans() []keys.Span {
 	}
 	if f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP {
 		if wants(endedStates...) || wants(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
-			spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindStep, f.Tenant, f.JobID)))
+			spans = append(spans, keys.PrefixSpan(keys.RowsPrefix(keys.KindStep, f.Tenant, f.JobId)))
 		}
 		return spans
 	}
@@ -294,14 +277,14 @@ func (w *walk) spans() []keys.Span {
 // waitingSpans is the timer index, or the one timer that a job can have there.
 func (w *walk) waitingSpans() []keys.Span {
 	f := w.filter
-	if f.Tenant == "" || f.JobID == "" {
+	if f.Tenant == "" || f.JobId == "" {
 		return []keys.Span{keys.PrefixSpan([]byte{keys.KindTimer})}
 	}
-	j := rows.ReadJob(w.Rows, f.Tenant, f.JobID)
+	j := rows.ReadJob(w.Rows, f.Tenant, f.JobId)
 	if j == nil || !series.IsOneShot(j) {
 		return nil
 	}
-	return []keys.Span{keys.PrefixSpan(keys.JobTimer(j.Schedule.GetAtMs(), keys.TimerOneShot, f.Tenant, f.JobID))}
+	return []keys.Span{keys.PrefixSpan(keys.JobTimer(j.Schedule.GetAtMs(), keys.TimerOneShot, f.Tenant, f.JobId))}
 }
 
 func (w *walk) endedSpans() []keys.Span {
@@ -310,10 +293,10 @@ func (w *walk) endedSpans() []keys.Span {
 		prefix := keys.EndedBucket(bucket)
 		if w.filter.Tenant != "" {
 			prefix = keys.AppendName(prefix, w.filter.Tenant)
-			if w.filter.JobID != "" {
-				prefix = keys.AppendName(prefix, w.filter.JobID)
+			if w.filter.JobId != "" {
+				prefix = keys.AppendName(prefix, w.filter.JobId)
 			} else {
-				prefix = append(prefix, w.filter.tag()...)
+				prefix = append(prefix, sequenceTag(w.filter)...)
 			}
 		}
 		spans = append(spans, keys.PrefixSpan(prefix))
@@ -356,15 +339,14 @@ func (w *walk) decode(key, value []byte) (e *storagev1.Execution, v *storagev1.R
 	}
 }
 
-func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
-	matches := filter.matcher(r, nil)
-	rows.ScanPrefix(r, filter.deadPrefix(), func(key, value []byte) bool {
+func ScanDead(r rows.Reader, where *storagev1.Selection, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+	rows.ScanPrefix(r, deadPrefix(where), func(key, value []byte) bool {
 		if more = maxRows <= 0 || maxBytes <= 0; more {
 			return false
 		}
 		maxRows, maxBytes = maxRows-1, maxBytes-len(value)
 		id := keys.MustIdentity(key)
-		if e := rows.DecodeNamed(key, value, &id); matches(e) {
+		if e := rows.DecodeNamed(key, value, &id); filters.Selects(r, where, e) {
 			fn(e)
 		}
 		return true
@@ -373,8 +355,8 @@ func ScanDead(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn f
 }
 
 // ScanRetried implements fsm.ScanRetried. It reads the ready executions last, because most of those have never failed.
-func ScanRetried(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
-	w, matches := walk{Finder: search.NewFinder(r, 0), filter: filter}, filter.matcher(r, nil)
+func ScanRetried(r rows.Reader, where *storagev1.Selection, maxRows, maxBytes int, fn func(*storagev1.Execution)) (more bool) {
+	w := walk{Finder: search.NewFinder(r, 0), filter: where}
 	for _, s := range w.spans() {
 		if more || s.Start[0] == keys.KindDead || s.Start[0] == keys.KindEnded || s.Start[0] == keys.KindStep {
 			continue
@@ -386,7 +368,7 @@ func ScanRetried(r rows.Reader, filter ExecutionFilter, maxRows, maxBytes int, f
 			}
 			e, _, _ := w.decode(key, value)
 			maxRows, maxBytes = maxRows-1, maxBytes-e.SizeVT()
-			if e != nil && !filters.IsFinal(e.State) && filters.FailedAttempt(e) != nil && matches(e) {
+			if e != nil && !filters.IsFinal(e.State) && filters.FailedAttempt(e) != nil && filters.Selects(r, where, e) {
 				fn(e)
 			}
 			return true

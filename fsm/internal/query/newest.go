@@ -112,25 +112,25 @@ func readNewestOccurrences(r rows.Reader, q OccurrenceQuery, j *storagev1.Job, c
 }
 
 // readNewestHistory is readHistory with the latest nominal time first.
-func readNewestHistory(r rows.Reader, f ExecutionFilter, cursor []byte, limit int) *History {
-	j, groups := rows.ReadJob(r, f.Tenant, f.JobID), historyGroups(r, f.Tenant, f.JobID)
+func readNewestHistory(r rows.Reader, job keys.JobRef, where *storagev1.Selection, cursor []byte, limit int) *History {
+	j, groups := rows.ReadJob(r, job.Tenant, job.JobID), historyGroups(r, job.Tenant, job.JobID)
 	read := func(fromMS, toMS int64, cursor []byte) ([]listedOccurrence, []byte) {
 		c := &occurrenceLister{
-			Finder: search.NewFinder(r, 0), q: OccurrenceQuery{Tenant: f.Tenant, JobID: f.JobID, FromMS: fromMS, ToMS: toMS, AllKinds: true},
-			j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows, isHistory: true, skipsEarlierRanges: true,
+			q:      OccurrenceQuery{Tenant: job.Tenant, JobID: job.JobID, FromMS: fromMS, ToMS: toMS, AllKinds: true},
+			Finder: search.NewFinder(r, 0), j: j, cursor: cursor, limit: limit, seeks: maxHistoryRows, isHistory: true, skipsEarlierRanges: true,
 		}
 		c.readRows(groups)
 		if j != nil {
-			if _, e := search.Waiting(r, f.Tenant, f.JobID, j); e != nil {
+			if _, e := search.Waiting(r, job.Tenant, job.JobID, j); e != nil {
 				c.addExecution(e)
 			}
 		}
 		return c.cut()
 	}
 	items, next := readNewest(read, 0, 0, rows.ReadMeta(r).GetClockMs(), cursor, limit)
-	h, matches := &History{Next: next}, f.matcher(r, nil)
+	h := &History{Next: next}
 	for _, o := range items {
-		h.add(&f, matches, o.Execution, o.verdict, o.isLate)
+		h.add(r, where, o.Execution, o.verdict, o.isLate)
 	}
 	return h
 }

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
@@ -22,10 +23,9 @@ func ScanBlocked(r rows.Reader, e *storagev1.Execution, fn func(jobID string) bo
 }
 
 // ScanDeadMembers implements fsm.ScanDeadMembers.
-func ScanDeadMembers(r rows.Reader, filter ExecutionFilter, maxRows int, fn func(*storagev1.Execution)) {
-	matches := filter.matcher(r, nil)
-	scanDeadMembers(r, filter.deadPrefix(), func(_, _ []byte, e *storagev1.Execution) bool {
-		if matches(e) {
+func ScanDeadMembers(r rows.Reader, where *storagev1.Selection, maxRows int, fn func(*storagev1.Execution)) {
+	scanDeadMembers(r, deadPrefix(where), func(_, _ []byte, e *storagev1.Execution) bool {
+		if filters.Selects(r, where, e) {
 			fn(e)
 		}
 		maxRows--
@@ -43,8 +43,8 @@ func scanDeadMembers(r rows.Reader, prefix []byte, fn func(key, value []byte, e 
 	})
 }
 
-// tag returns the start of the ids of the jobs with the filter's sequence key, or "" if it has none.
-func (f *ExecutionFilter) tag() string {
+// sequenceTag returns the start of the ids of the jobs with the filter's sequence key, or "" if it has none.
+func sequenceTag(f *storagev1.Selection) string {
 	if f.SequenceKey == "" {
 		return ""
 	}
@@ -52,10 +52,10 @@ func (f *ExecutionFilter) tag() string {
 }
 
 // deadPrefix starts the keys of the dead letters that can match.
-func (f *ExecutionFilter) deadPrefix() []byte {
-	prefix := keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobID)
-	if f.JobID == "" {
-		prefix = append(prefix, f.tag()...)
+func deadPrefix(f *storagev1.Selection) []byte {
+	prefix := keys.RowsPrefix(keys.KindDead, f.Tenant, f.JobId)
+	if f.JobId == "" {
+		prefix = append(prefix, sequenceTag(f)...)
 	}
 	return prefix
 }
@@ -63,13 +63,13 @@ func (f *ExecutionFilter) deadPrefix() []byte {
 // sequenceSpans is spans for a filter with a sequence key: the dead letters without a position, the members, and the history.
 func (w *walk) sequenceSpans() (spans []keys.Span) {
 	f := w.filter
-	if f.mayHaveState(storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
-		spans = append(spans, keys.PrefixSpan(f.deadPrefix()))
+	if filters.MayHaveState(f, storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
+		spans = append(spans, keys.PrefixSpan(deadPrefix(f)))
 	}
-	if f.mayHaveState(storagev1.ExecutionState_EXECUTION_STATE_DEAD) || f.mayHaveState(unfinishedStates...) {
-		spans = append(spans, keys.PrefixSpan(keys.OfJob(keys.KindSequence, f.Tenant, f.tag())))
+	if filters.MayHaveState(f, storagev1.ExecutionState_EXECUTION_STATE_DEAD) || filters.MayHaveState(f, unfinishedStates...) {
+		spans = append(spans, keys.PrefixSpan(keys.OfJob(keys.KindSequence, f.Tenant, sequenceTag(f))))
 	}
-	if f.mayHaveState(endedStates...) {
+	if filters.MayHaveState(f, endedStates...) {
 		spans = append(spans, w.endedSpans()...)
 	}
 	return spans
@@ -79,7 +79,7 @@ func (w *walk) sequenceSpans() (spans []keys.Span) {
 func (w *walk) member(key, value []byte) (e *storagev1.Execution) {
 	m, tenant := &storagev1.SequenceMember{}, w.filter.Tenant
 	rows.MustDecode(key, value, m.UnmarshalVT)
-	if !m.Dead && !w.filter.mayHaveState(unfinishedStates...) {
+	if !m.Dead && !filters.MayHaveState(w.filter, unfinishedStates...) {
 		return nil
 	}
 	w.Spent += jobLookupCost

@@ -2,6 +2,7 @@ package tasks
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 
@@ -43,14 +44,10 @@ func (reg *Registry) CountCancellations(tenant string) (n int) {
 // already been asked to stop or to clean up does not match, so that it is counted only once. Nor does a
 // cleanup step, which is meant to outlast the cancellation of its run.
 func (reg *Registry) Matches(t *storagev1.Task, e *storagev1.Execution) bool {
-	f := t.Filter
 	if !filters.CoversExecution(t, e) || e.CancelRequested || e.Cleanup != nil || e.CleansUp {
 		return false
 	}
-	if f.Selection != nil {
-		return filters.Selects(reg.Tx, f.Selection, e)
-	}
-	return filters.Selects(reg.Tx, &storagev1.Selection{Queue: f.Queue, Labels: f.Labels}, e)
+	return filters.Selects(reg.Tx, cmp.Or(t.Filter.Selection, filters.JobsOf(t.Filter)), e)
 }
 
 // MarkIfNew protects an execution that has just been created or requeued from the

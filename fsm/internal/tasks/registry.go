@@ -130,7 +130,6 @@ func (reg *Registry) deletesJob(tenant, jobID string, j *storagev1.Job) bool {
 }
 
 func targets(t *storagev1.Task, tenant, jobID string, j *storagev1.Job) bool {
-	f := t.Filter
-	return !t.DryRun && filters.CoversJob(t, tenant, jobID, j.Incarnation) && (f.Queue == "" || f.Queue == j.Queue) &&
-		filters.MatchesAll(f.Labels, j.Labels)
+	return !t.DryRun && filters.CoversJob(t, tenant, jobID, j.Incarnation) &&
+		filters.SelectsJob(filters.JobsOf(t.Filter), keys.JobRef{Tenant: tenant, JobID: jobID}, j.Queue, j.Labels)
 }

@@ -20,9 +20,9 @@ import (
 // job's next part.
 type Visitor = func(part *storagev1.SavedJob, omitted []string) (wantsMore bool, err error)
 
-// Save passes the jobs that match a filter's tenant, queue, labels and id prefix to visit. Recurring jobs come first, because restoring
+// Save passes the jobs that match a selection's tenant, queue, labels and id prefix to visit. Recurring jobs come first, because restoring
 // one searches the ready executions. The jobs of a sequence come in its order.
-func Save(r rows.Reader, f *storagev1.Filter, visit Visitor) error {
+func Save(r rows.Reader, f *storagev1.Selection, visit Visitor) error {
 	sv := &saver{r: r, filter: f, visit: visit, finder: search.NewFinder(r, 0), clockMS: rows.ReadMeta(r).ClockMs, backfills: map[string][]string{}}
 	sv.finder.IndexesLeases, sv.level = true, rows.ReadMeta(r).Level
 	for _, kind := range [...]byte{keys.KindLeased, keys.KindReady} {
@@ -56,7 +56,7 @@ func Save(r rows.Reader, f *storagev1.Filter, visit Visitor) error {
 // saver is one call of Save.
 type saver struct {
 	r         rows.Reader
-	filter    *storagev1.Filter
+	filter    *storagev1.Selection
 	visit     Visitor
 	finder    *search.Finder
 	clockMS   int64
@@ -95,8 +95,7 @@ func (sv *saver) isInSequence(name keys.JobRef, j *storagev1.Job) bool {
 
 func (sv *saver) save(jobID string) {
 	f, j := sv.filter, rows.ReadJob(sv.r, sv.filter.Tenant, jobID)
-	if j == nil || j.State == deleted || !strings.HasPrefix(jobID, f.IdPrefix) || f.Queue != "" && f.Queue != rows.JobQueue(j) ||
-		!filters.MatchesAll(f.Labels, j.Labels) {
+	if j == nil || j.State == deleted || !filters.SelectsJob(f, keys.JobRef{Tenant: f.Tenant, JobID: jobID}, rows.JobQueue(j), j.Labels) {
 		return
 	}
 	s := &storagev1.SavedJob{Tenant: f.Tenant, JobId: jobID, Job: j, SavedMs: sv.clockMS}

@@ -74,7 +74,7 @@ type Note struct {
 
 // Run restores the missing jobs of the shards. After an error, the report says how far it got.
 func Run(ctx context.Context, cluster Cluster, shards []Shard, options Options) (Report, error) {
-	f := &storagev1.Filter{Tenant: options.Filter.Tenant, Queue: options.Filter.Queue, IdPrefix: options.Filter.IdPrefix}
+	f := &storagev1.Selection{Tenant: options.Filter.Tenant, Queue: options.Filter.Queue, IdPrefix: options.Filter.IdPrefix}
 	for _, label := range options.Filter.Label {
 		key, value, hasValue := strings.Cut(label, "=")
 		f.Labels = append(f.Labels, &storagev1.LabelSelector{Key: key, Value: value, AnyValue: !hasValue})

@@ -32,7 +32,7 @@ func (b *Blocked) addBehind(r fsm.Reader, e *storagev1.Execution) {
 }
 
 // BlockedByDeadLetters returns the jobs that wait for the dead letters that match f.
-func BlockedByDeadLetters(ctx context.Context, s shard.Source, f fsm.ExecutionFilter) (Blocked, error) {
+func BlockedByDeadLetters(ctx context.Context, s shard.Source, f *storagev1.Selection) (Blocked, error) {
 	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (b Blocked, _ error) {
 		fsm.ScanDeadMembers(interruptibleReader{r, ctx.Err}, f, maxDeadScanRows, func(e *storagev1.Execution) { b.addBehind(r, e) })
 		return b, ctx.Err()
@@ -54,7 +54,7 @@ func BlockedByEach(ctx context.Context, s shard.Source, ids []fsm.Identity) []Bl
 	failed, _ := ofJobs(ctx, s, jobs, func(r fsm.Reader, indexes []int) {
 		for _, i := range indexes {
 			blocked[i] = Blocked{} // the read is repeated after a split
-			fsm.ScanDeadMembers(r, fsm.ExecutionFilter{Tenant: ids[i].Tenant, JobID: ids[i].JobID}, 1, func(e *storagev1.Execution) {
+			fsm.ScanDeadMembers(r, &storagev1.Selection{Tenant: ids[i].Tenant, JobId: ids[i].JobID}, 1, func(e *storagev1.Execution) {
 				if e.Incarnation == ids[i].Incarnation {
 					blocked[i].addBehind(r, e)
 				}
@@ -68,9 +68,9 @@ func BlockedByEach(ctx context.Context, s shard.Source, ids []fsm.Identity) []Bl
 }
 
 // routingID returns a job id whose shard has all executions that match f, or "" if they can be in any shard.
-func routingID(f fsm.ExecutionFilter) string {
+func routingID(f *storagev1.Selection) string {
 	if f.SequenceKey != "" {
 		return idhash.TagOf(f.SequenceKey)
 	}
-	return f.JobID
+	return f.JobId
 }

@@ -46,13 +46,13 @@ type Grouping struct {
 	Access func(queue string) (counted, shown bool)
 }
 
-// GroupDeadLetters groups the dead letters that match f at nowMS by cause. If f has a Selection, it includes the executions that are being
+// GroupDeadLetters groups the dead letters that match f at nowMS by cause. If f.Failing is set, it includes the executions that are being
 // retried.
-func GroupDeadLetters(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, g Grouping, nowMS int64) (DeadLetters, error) {
+func GroupDeadLetters(ctx context.Context, s shard.Source, f *storagev1.Selection, g Grouping, nowMS int64) (DeadLetters, error) {
 	// The shards are read at different times. With a cutoff chosen afterwards, a purge would also delete the executions that died
 	// in a shard that had already been read. Retries get no cutoff, because they would be missed whenever they have just failed again.
-	dying := f
-	dying.DeadBeforeMS = min(nowMS+1, cmp.Or(f.DeadBeforeMS, f.Selection.GetBeforeMs(), math.MaxInt64))
+	dying := f.CloneVT()
+	dying.BeforeMs = min(nowMS+1, cmp.Or(f.BeforeMs, math.MaxInt64))
 	total, err := shard.WithMap(s, func(m *shard.Map) (*deadTally, error) {
 		ids, total := shardsFor(m, f.Tenant, routingID(f)), newDeadTally(g.ByLocation)
 		maxRows, maxBytes := maxDeadScanRows/len(ids), maxDeadScanBytes/len(ids)
@@ -69,10 +69,10 @@ func GroupDeadLetters(ctx context.Context, s shard.Source, f fsm.ExecutionFilter
 					tally.add(e, g.visiblePart(e, failure), !shown)
 				}
 			}
-			if f.Selection == nil || fsm.MayHaveState(f.Selection, storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
+			if fsm.MayHaveState(f, storagev1.ExecutionState_EXECUTION_STATE_DEAD) {
 				tally.incomplete = fsm.ScanDead(r, dying, maxRows, maxBytes, count)
 			}
-			if f.Selection != nil && fsm.ScanRetried(r, f, maxRows, maxBytes, count) {
+			if f.Failing && fsm.ScanRetried(r, f, maxRows, maxBytes, count) {
 				tally.incomplete = true
 			}
 			fsm.ScanDeadMembers(r, dying, maxRows, func(e *storagev1.Execution) {
@@ -84,7 +84,7 @@ func GroupDeadLetters(ctx context.Context, s shard.Source, f fsm.ExecutionFilter
 		}), total.merge)
 	})
 	dead := DeadLetters{
-		Count: total.count, Incomplete: total.incomplete, LastQueues: map[string]string{}, BeforeMS: dying.DeadBeforeMS,
+		Count: total.count, Incomplete: total.incomplete, LastQueues: map[string]string{}, BeforeMS: dying.BeforeMs,
 		Tenants: total.tenants, Blocked: total.blocked,
 	}
 	// A complete count ends at its last death, which is earlier still, and so safer if a leader's clock is behind this node's.

@@ -121,7 +121,7 @@ var errFound = errors.New("found")
 
 // HasExecutionElsewhere is fsm.HasExecutionElsewhere for all shards that can hold the jobs of a filter, without its limit on rows: the
 // search continues in pages until the first match, the last row or the end of ctx.
-func HasExecutionElsewhere(ctx context.Context, s shard.Source, f *storagev1.Filter, isElsewhere func(queue string) bool) (bool, error) {
+func HasExecutionElsewhere(ctx context.Context, s shard.Source, f *storagev1.Selection, isElsewhere func(queue string) bool) (bool, error) {
 	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
 		pages := &livePages{Reader: r}
 		for more := true; more && ctx.Err() == nil; more = pages.advance() {

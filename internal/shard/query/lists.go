@@ -4,10 +4,14 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // minTimersPerShard is the least number of timers that a page of upcoming runs may read in each shard: twice the largest page.
@@ -70,17 +74,6 @@ func fillPage[T any](ctx context.Context, v shard.Viewer, walk *shard.Walk, p Pa
 	return items, "", nil
 }
 
-func labelledList(labels []fsm.LabelFilter, parts ...string) shard.List {
-	for _, label := range labels {
-		if label.AnyValue {
-			parts = append(parts, label.Key)
-		} else {
-			parts = append(parts, label.Key+"="+label.Value)
-		}
-	}
-	return shard.ListOf(parts...)
-}
-
 func decimal[N ~int32 | ~int64](n N) string { return strconv.FormatInt(int64(n), 10) }
 
 // ifSet extends a list's name by a filter that is set, so that the page tokens of lists without it stay valid across releases.
@@ -97,25 +90,44 @@ func selectionName(s *storagev1.Selection) string {
 	return ifSet("where", string(encoded))
 }
 
-func jobList(name string, f fsm.JobFilter) shard.List {
-	return labelledList(f.Labels, name+ifSet("recurring", f.Recurring), f.Tenant, f.Queue, f.IDPrefix, decimal(f.State))
+func jobList(name string, q fsm.JobQuery) shard.List {
+	parts := []string{name + ifSet("recurring", q.Recurring), q.Where.Tenant, q.Where.Queue, q.Where.IdPrefix, decimal(q.State)}
+	for _, label := range q.Where.Labels {
+		if label.AnyValue {
+			parts = append(parts, label.Key)
+		} else {
+			parts = append(parts, label.Key+"="+label.Value)
+		}
+	}
+	return shard.ListOf(parts...)
 }
 
-func executionList(name string, f fsm.ExecutionFilter, labels []fsm.LabelFilter) shard.List {
-	name += f.DeadGroup + ifSet("since", f.FinishedSinceMS) + ifSet("before", f.FinishedBeforeMS) + ifSet("handler", f.Handler) +
-		ifSet("sequence", f.SequenceKey)
-	name += selectionName(f.Selection)
-	if f.Suspended != nil {
-		name += fmt.Sprint(" suspended=", *f.Suspended)
+// ExecutionList names the list of a valid request with the selection s. The name depends on the fields in which the request gives its
+// filters, because all nodes of a rolling upgrade must accept the same page tokens.
+func ExecutionList(req *carillonv1.ListExecutionsRequest, s *storagev1.Selection) shard.List {
+	roundUp := func(t *timestamppb.Timestamp) int64 { return t.AsTime().Add(time.Millisecond - 1).UnixMilli() }
+	name := "executions"
+	if req.NewestFirst {
+		name = "finished executions"
 	}
-	return labelledList(labels, name, f.Tenant, f.JobID, f.Queue, decimal(f.State), decimal(f.Kind), decimal(f.Reason),
-		decimal(f.DeadBeforeMS), f.ErrorContains)
+	name += req.DeadGroup + ifSet("since", roundUp(req.FinishedSince)) + ifSet("before", roundUp(req.FinishedBefore)) +
+		ifSet("handler", req.Handler) + ifSet("sequence", s.SequenceKey)
+	if req.Where != nil {
+		name += selectionName(s)
+	}
+	if req.Suspended != nil {
+		name += fmt.Sprint(" suspended=", *req.Suspended)
+	}
+	return shard.ListOf(append([]string{
+		name, s.Tenant, s.JobId, s.Queue, decimal(req.State), decimal(s.Kind), decimal(req.DeadReason), decimal(roundUp(req.DeadBefore)),
+		req.ErrorContains,
+	}, req.Label...)...)
 }
 
 // ListJobs lists what show makes of the matching jobs. A last run's strings share memory with its whole row, so show should copy
 // those that it keeps. If finding the last runs takes too many reads, the page ends early.
 func ListJobs[T any](
-	ctx context.Context, s shard.Source, f fsm.JobFilter, q Search, withLastRun bool, p Paging, show func(Job) T,
+	ctx context.Context, s shard.Source, f fsm.JobQuery, q Search, withLastRun bool, p Paging, show func(Job) T,
 ) (jobs []T, next string, err error) {
 	if q.Text != "" {
 		return searchJobs(ctx, s, f, q, withLastRun, p, show)
@@ -148,12 +160,11 @@ func showJobs[T any](r fsm.Reader, views []fsm.JobView, next []byte, withLastRun
 
 // ListExecutions lists what show makes of the matching executions and, if withPayloads is set, their payloads.
 func ListExecutions[T any](
-	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging, show func(Execution) T,
+	ctx context.Context, s shard.Source, list shard.List, f *storagev1.Selection, withPayloads bool, p Paging, show func(Execution) T,
 ) (executions []T, next string, err error) {
-	list := executionList("executions", f, labels)
 	only := fsm.JobRef{Tenant: f.Tenant, JobID: routingID(f)}
 	return concat(ctx, s, list, only, p, func(r fsm.Reader, from []byte, limit int) (shown []T, next []byte) {
-		rows, next := fsm.ListExecutionsByLabel(r, f, labels, from, limit, maxRowsPerPage)
+		rows, next := fsm.ListExecutions(r, f, from, limit, maxRowsPerPage)
 		for _, e := range rows {
 			shown = append(shown, show(listedExecution(r, e, withPayloads, p)))
 		}
@@ -198,15 +209,14 @@ type History struct {
 	Job *storagev1.Job
 }
 
-// ListHistory lists the outcomes of the occurrences of f's job.
+// ListHistory lists the outcomes of the occurrences of a job. where may be nil.
 func ListHistory(
-	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, isNewestFirst bool, p Paging,
+	ctx context.Context, s shard.Source, job fsm.JobRef, where *storagev1.Selection, isNewestFirst bool, p Paging,
 ) (page History, next string, err error) {
-	job := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobID}
-	list := shard.ListOf("history"+ifSet("newest", isNewestFirst)+selectionName(f.Selection), job.Tenant, job.JobID)
+	list := shard.ListOf("history"+ifSet("newest", isNewestFirst)+selectionName(where), job.Tenant, job.JobID)
 	return pageOfJob(ctx, s, job, list, p, func(r fsm.Reader, from []byte) (History, []byte, error) {
 		view, exists := fsm.GetJob(r, job.Tenant, job.JobID)
-		h := fsm.ReadSelectedHistory(visibleRows(ctx, r), f, isNewestFirst, from, p.Limit)
+		h := fsm.ReadSelectedHistory(visibleRows(ctx, r), job, where, isNewestFirst, from, p.Limit)
 		if !exists && p.Token == "" && isEmpty(h) && isEmpty(fsm.ReadHistory(r, job.Tenant, job.JobID, nil, 1)) {
 			return History{}, nil, refuse(fsm.NotFound, "no job %q in tenant %q, and no history of it", job.JobID, job.Tenant)
 		}

@@ -27,29 +27,25 @@ var endingEvents = map[storagev1.ExecutionState]fsm.EventTypes{
 	storagev1.ExecutionState_EXECUTION_STATE_SKIPPED:   1 << storagev1.EventType_EVENT_TYPE_SKIPPED,
 }
 
-// ListFinishedExecutions is ListExecutions for finished executions, the most recently finished first. f.State must be unspecified
-// or final.
+// ListFinishedExecutions is ListExecutions for finished executions, the most recently finished first.
 func ListFinishedExecutions(
-	ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, p Paging,
+	ctx context.Context, s shard.Source, list shard.List, f *storagev1.Selection, withPayloads bool, p Paging,
 ) (page Recent[Execution], next string, err error) {
-	q := fsm.FailureQuery{Tenant: f.Tenant, JobID: f.JobID, SinceMS: f.FinishedSinceMS, Steps: f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP}
-	beforeMS := f.FinishedBeforeMS
-	if where := f.Selection; where != nil {
-		q.SinceMS, beforeMS = where.SinceMs, where.BeforeMs
-	}
+	q := fsm.FailureQuery{Tenant: f.Tenant, JobID: f.JobId, SinceMS: f.SinceMs, Steps: f.Kind == storagev1.ExecutionKind_EXECUTION_KIND_STEP}
 	for state, types := range endingEvents {
-		isPossible := f.Selection == nil || fsm.MayHaveState(f.Selection, state)
-		if isPossible && (f.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED || f.State == state) {
+		if fsm.MayHaveState(f, state) {
 			q.Types |= types
 		}
 	}
+	if q.Types == 0 {
+		return page, "", nil
+	}
 	p.Limit = min(p.Limit, maxNewestPage)
-	list := executionList("finished executions", f, labels)
-	return listRecent(ctx, s, list, q, beforeMS, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Execution) {
+	return listRecent(ctx, s, list, q, f.BeforeMs, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Execution) {
 		fsm.FindFinished(r, events, func(i int, e *storagev1.Execution) {
 			// A dead letter that was requeued has a newer ending.
 			isCurrent := e.FinishedMs == events[i].Position.AtMS && lastFencing(e) == events[i].Fencing
-			if isCurrent && isVisible(ctx, e.Template.GetQueue()) && fsm.MatchesExecution(r, f, labels, e) {
+			if isCurrent && isVisible(ctx, e.Template.GetQueue()) && fsm.Selects(r, f, e) {
 				found[i] = new(listedExecution(r, e, withPayloads, p))
 			}
 		})
@@ -66,21 +62,19 @@ func lastFencing(e *storagev1.Execution) uint64 {
 
 // ListNewestJobs is ListJobs with the most recently created job first.
 func ListNewestJobs(
-	ctx context.Context, s shard.Source, f fsm.JobFilter, search Search, withLastRun bool, p Paging,
+	ctx context.Context, s shard.Source, f fsm.JobQuery, search Search, withLastRun bool, p Paging,
 ) (page Recent[Job], next string, err error) {
-	q := fsm.FailureQuery{Tenant: f.Tenant, Types: 1 << storagev1.EventType_EVENT_TYPE_JOB_CREATED}
+	q := fsm.FailureQuery{Tenant: f.Where.Tenant, Types: 1 << storagev1.EventType_EVENT_TYPE_JOB_CREATED}
 	p.Limit = min(p.Limit, maxNewestPage)
 	return listRecent(ctx, s, jobList("newest jobs"+ifSet("search", search.Text), f), q, 0, p, func(r fsm.Reader, events []*fsm.FailureEvent, found []*Job) {
-		stops := fsm.NewStops(r, f.Tenant)
+		stops := fsm.NewStops(r, q.Tenant)
 		var views []fsm.JobView
 		var jobs []*Job
 		for i, event := range events {
-			if !strings.HasPrefix(event.ID.JobID, f.IDPrefix) {
+			if !strings.HasPrefix(event.ID.JobID, f.Where.IdPrefix) {
 				continue
 			}
-			one := f
-			one.IDPrefix = event.ID.JobID // the job itself is the first row with that prefix
-			v, _ := fsm.ListJobs(r, one, nil, 1, 1)
+			v, _ := fsm.ListJobs(r, f.WithIDPrefix(event.ID.JobID), nil, 1, 1) // the job itself is the first row with that prefix
 			if len(v) == 0 || !isVisible(ctx, cmp.Or(v[0].Job.Template.GetQueue(), v[0].Job.Queue)) {
 				continue
 			}

@@ -136,7 +136,7 @@ func TestTheSearchForAnExecutionElsewhereEndsAtTheFirst(t *testing.T) {
 	rows[string(fsm.ReadyKey(e))], _ = e.MarshalVT()
 	s := onlyFirstShard{sameRows{shard.NewLiveMap(shard.EvenMap(1, 1, 2)), rows}}
 	for _, isElsewhere := range []bool{true, false} {
-		found, err := HasExecutionElsewhere(t.Context(), s, &storagev1.Filter{Tenant: "a", Queue: "own"}, func(string) bool { return isElsewhere })
+		found, err := HasExecutionElsewhere(t.Context(), s, &storagev1.Selection{Tenant: "a", Queue: "own"}, func(string) bool { return isElsewhere })
 		if found != isElsewhere || (err == nil) != isElsewhere {
 			t.Errorf("with an execution elsewhere: %t; got %t, %v", isElsewhere, found, err)
 		}

@@ -60,33 +60,33 @@ func (s searchStage) has(v fsm.JobView) bool {
 }
 
 // hasAll reports whether the stage has every job that f can match.
-func (s searchStage) hasAll(f fsm.JobFilter) bool {
-	return strings.HasPrefix(f.IDPrefix, s.idPrefix) && (!s.recurring || f.Recurring)
+func (s searchStage) hasAll(f fsm.JobQuery) bool {
+	return strings.HasPrefix(f.Where.IdPrefix, s.idPrefix) && (!s.recurring || f.Recurring)
 }
 
 // narrow restricts a filter to the stage. ok is false if no job can be in both.
-func (s searchStage) narrow(f fsm.JobFilter) (_ fsm.JobFilter, ok bool) {
-	if f.Recurring = f.Recurring || s.recurring; strings.HasPrefix(s.idPrefix, f.IDPrefix) {
-		f.IDPrefix = s.idPrefix
+func (s searchStage) narrow(f fsm.JobQuery) (_ fsm.JobQuery, ok bool) {
+	if f.Recurring = f.Recurring || s.recurring; strings.HasPrefix(s.idPrefix, f.Where.IdPrefix) {
+		f = f.WithIDPrefix(s.idPrefix)
 	}
 	return f, s.hasAll(f)
 }
 
 // readStage is fsm.ListJobs for the matches that are in no earlier stage.
-func (q Search) readStage(r fsm.Reader, f fsm.JobFilter, earlier []searchStage, from []byte, limit int) ([]fsm.JobView, []byte) {
+func (q Search) readStage(r fsm.Reader, f fsm.JobQuery, earlier []searchStage, from []byte, limit int) ([]fsm.JobView, []byte) {
 	views, next := fsm.ListJobs(r, f, from, maxSearchedJobs, maxRowsPerPage)
 	views = q.keep(r, slices.DeleteFunc(views, func(v fsm.JobView) bool {
 		return slices.ContainsFunc(earlier, func(s searchStage) bool { return s.has(v) })
 	}))
 	if len(views) > limit {
-		return views[:limit], fsm.JobKey(f.Tenant, views[limit].JobID)
+		return views[:limit], fsm.JobKey(f.Where.Tenant, views[limit].JobID)
 	}
 	return views, next
 }
 
 // searchJobs is ListJobs with a text. A page continues with the next stage for as long as it completes them.
 func searchJobs[T any](
-	ctx context.Context, s shard.Source, f fsm.JobFilter, q Search, withLastRun bool, p Paging, show func(Job) T,
+	ctx context.Context, s shard.Source, f fsm.JobQuery, q Search, withLastRun bool, p Paging, show func(Job) T,
 ) (jobs []T, next string, err error) {
 	stages, first := q.stages(), 0
 	stages = stages[:1+slices.IndexFunc(stages, func(s searchStage) bool { return s.hasAll(f) })]
@@ -105,7 +105,7 @@ func searchJobs[T any](
 		if p.Limit == 0 {
 			return jobs, index, nil
 		}
-		list, only := jobList("jobs"+ifSet("search", index+q.Text), f), fsm.JobRef{Tenant: f.Tenant, JobID: stages[i].tag}
+		list, only := jobList("jobs"+ifSet("search", index+q.Text), f), fsm.JobRef{Tenant: f.Where.Tenant, JobID: stages[i].tag}
 		found, next, err := concat(ctx, s, list, only, p, func(r fsm.Reader, from []byte, limit int) ([]T, []byte) {
 			views, next := q.readStage(r, narrowed, stages[:i], from, limit)
 			return showJobs(r, views, next, withLastRun, p, show)

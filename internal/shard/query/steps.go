@@ -82,16 +82,18 @@ func stepsRefusal(e *storagev1.Execution, run *fsm.RunView, step string) error {
 	return nil
 }
 
-// CheckExecutions calls check for each execution that matches a filter, one at a time, and returns the first error. It reads all of the
-// job's or tenant's executions in the filter's state, which must be RUNNING or DEAD.
-func CheckExecutions(ctx context.Context, s shard.Source, f fsm.ExecutionFilter, labels []fsm.LabelFilter,
-	check func(fsm.Reader, *storagev1.Execution) error) error {
+// CheckExecutions calls check for each execution of a job in a state, one at a time, and returns the first error. If job has no id, it
+// reads those of the whole tenant. The state must be RUNNING or DEAD.
+func CheckExecutions(
+	ctx context.Context, s shard.Source, job fsm.JobRef, state storagev1.ExecutionState, check func(fsm.Reader, *storagev1.Execution) error,
+) error {
+	f := &storagev1.Selection{Tenant: job.Tenant, JobId: job.JobID, States: []storagev1.ExecutionState{state}}
 	var failure error // kept apart from the errors of reading a shard
 	read := shard.Reading(s, false, func(_ uint32, r fsm.Reader) (struct{}, error) {
-		more := f.State != storagev1.ExecutionState_EXECUTION_STATE_RUNNING || fsm.ReadMeta(r).GetRunning() > 0
+		more := state != storagev1.ExecutionState_EXECUTION_STATE_RUNNING || fsm.ReadMeta(r).GetRunning() > 0
 		for from := []byte(nil); more && failure == nil && ctx.Err() == nil; more = from != nil {
 			var page []*storagev1.Execution
-			page, from = fsm.ListExecutionsByLabel(r, f, labels, from, fsm.MaxBatch, maxRowsPerPage)
+			page, from = fsm.ListExecutions(r, f, from, fsm.MaxBatch, maxRowsPerPage)
 			for _, e := range page {
 				if failure == nil {
 					failure = check(r, e)
@@ -101,7 +103,7 @@ func CheckExecutions(ctx context.Context, s shard.Source, f fsm.ExecutionFilter,
 		return struct{}{}, ctx.Err()
 	})
 	_, err := shard.WithMap(s, func(m *shard.Map) ([]struct{}, error) {
-		return shard.Gather(ctx, shardsFor(m, f.Tenant, f.JobID), 1, read)
+		return shard.Gather(ctx, shardsFor(m, job.Tenant, job.JobID), 1, read)
 	})
 	return cmp.Or(failure, err)
 }

@@ -103,7 +103,8 @@ func (h randomHistory) command(id string) *storagev1.Command {
 		return h.putQueue(&storagev1.QueueSettings{Name: c.Template.Queue, RetentionMs: c.Template.RetentionMs, DeadRetentionMs: hour})
 	}
 	var ids []string
-	dead, _ := fsm.ListDead(h.rows, fsm.ExecutionFilter{}, nil, 3, 1000)
+	isDead := &storagev1.Selection{States: []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_DEAD}}
+	dead, _ := fsm.ListExecutions(h.rows, isDead, nil, 3, 1000)
 	for _, e := range dead {
 		ids = append(ids, fsm.ExecutionID(e))
 	}

@@ -83,7 +83,7 @@ func (ts *Tenants) DeleteTenant(ctx context.Context, name string, expected uint6
 // tenantHasJobs reports whether any shard has a job of the tenant.
 func (ts *Tenants) tenantHasJobs(ctx context.Context, name string) (bool, error) {
 	read := shard.Reading(ts.Viewer, false, func(_ uint32, r fsm.Reader) (bool, error) {
-		jobs, _ := fsm.ListJobs(r, fsm.JobFilter{Tenant: name}, nil, 1, tenantScanRows)
+		jobs, _ := fsm.ListJobs(r, fsm.JobQuery{Where: &storagev1.Selection{Tenant: name}}, nil, 1, tenantScanRows)
 		return len(jobs) > 0, nil
 	})
 	found, err := shard.WithMap(ts.Settings.shards, func(m *shard.Map) ([]bool, error) {

@@ -154,19 +154,19 @@ func describeSelection(req validate.DeadLetterSelection) string {
 	if where := req.GetWhere(); where != nil {
 		return describeWhere(where)
 	}
-	f := validate.DeadLetterFilter(req)
+	f := validate.FilterOf(req).ExecutionFilter
 	if f == nil {
 		return fmt.Sprintf("count=%d ids=%s", len(req.GetExecutionIds()), strings.Join(req.GetExecutionIds(), ","))
 	}
-	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "" || validate.DeadLetterGroup(req) != "")
-	if key := req.GetSequence().GetKey(); key != "" {
-		text += fmt.Sprintf(" sequence_key=%.128q", key)
+	text := fmt.Sprintf("queue=%s job=%s by_error_text=%t", f.Queue, f.JobId, f.ErrorContains != "" || f.Group != "")
+	if f.SequenceKey != "" {
+		text += fmt.Sprintf(" sequence_key=%.128q", f.SequenceKey)
 	}
-	if f.Reason != 0 {
-		text += " reason=" + f.Reason.String()
+	if f.DeadReason != 0 {
+		text += " reason=" + f.DeadReason.String()
 	}
-	if f.DeadBefore != nil {
-		text += " dead_before=" + f.DeadBefore.AsTime().Format(time.RFC3339)
+	if f.Before != nil {
+		text += " dead_before=" + f.Before.AsTime().Format(time.RFC3339)
 	}
 	return text
 }

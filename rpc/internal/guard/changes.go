@@ -54,13 +54,8 @@ func inspectFilterTask(s *scope, r filterRequest) error {
 		return nil
 	}
 	var v validate.Violations
-	var filter *storagev1.Filter
-	if where := validate.WhereOf(r); where != nil {
-		filter = validate.TaskFilterOf(v.Where(where, anyTimeMS))
-	} else {
-		filter = v.TaskFilter(r.GetFilter())
-	}
-	if err := v.Err(); err != nil {
+	filter := v.Selection(r, anyTimeMS)
+	if err := v.Err(); err != nil || filter == nil { // the handler rejects a request without a filter
 		return err
 	}
 	_, deletesJobs := r.(*v1.DeleteJobsRequest)
@@ -77,19 +72,19 @@ func needExecutionQueues(s *scope) error {
 	if j == nil || j.State == storagev1.JobState_JOB_STATE_DELETED || s.principal.Allows(access.Write, s.tenant, access.All) {
 		return nil
 	}
-	if err := needStepsAndChildren(s, &storagev1.Filter{Tenant: s.tenant, JobId: s.name}, true); err != nil {
+	if err := needStepsAndChildren(s, &storagev1.Selection{Tenant: s.tenant, JobId: s.name}, true); err != nil {
 		return err
 	}
 	if j.Schedule.GetAtMs() != 0 && !j.Triggered { // its only execution is in its own queue
 		return nil
 	}
-	filter := &storagev1.Filter{Tenant: s.tenant, JobId: s.name, Queue: s.queue}
+	filter := &storagev1.Selection{Tenant: s.tenant, JobId: s.name, Queue: s.queue}
 	return searchExecutionQueues(s, filter)
 }
 
 // searchExecutionQueues denies a call if a job that matches filter has an unfinished execution in a queue that the caller may not
 // change.
-func searchExecutionQueues(s *scope, filter *storagev1.Filter) error {
+func searchExecutionQueues(s *scope, filter *storagev1.Selection) error {
 	isElsewhere := func(queue string) bool { return !s.principal.Allows(access.Write, s.tenant, queue) }
 	found, err := query.HasExecutionElsewhere(s.ctx, s.guard.state, filter, isElsewhere)
 	switch {

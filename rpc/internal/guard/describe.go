@@ -16,6 +16,7 @@ import (
 
 // filterRequest starts a task that changes all jobs or executions that match a filter.
 type filterRequest interface {
+	proto.Message
 	GetFilter() *v1.JobFilter
 	GetDryRun() bool
 }
@@ -34,6 +35,11 @@ func describeRequest(s *scope, req proto.Message) {
 		s.skipAudit = !r.ForExport
 	case *v1.ListExecutionsRequest:
 		s.skipAudit = !r.Payloads
+		if r.Payloads && r.Where != nil {
+			s.detail = describeWhere(r.Where)
+		} else if r.Payloads {
+			s.detail = fmt.Sprintf("queue=%s job=%s state=%s", r.Queue, r.JobId, r.State)
+		}
 	case *v1.ExportShardRequest:
 		s.skipAudit = r.PageToken != "" // it names a snapshot whose first page was audited
 	case filterRequest:

@@ -78,8 +78,8 @@ func (r Rule) check(s *scope, req proto.Message) error {
 		d.tenant, d.queue = where.Tenant, where.Queue
 	}
 	err := r.scope.run(s, d, req)
-	if err == nil && where != nil {
-		err = needWhere(s, r.permission, where)
+	if f := validate.FilterOf(req); err == nil && f.ExecutionFilter != nil {
+		err = needFilter(s, r.permission, f.ExecutionFilter)
 	}
 	if err == nil {
 		err = checkFurtherGrants(s, req)
@@ -193,7 +193,7 @@ func claimIn(req proto.Message) (claim *v1.ClaimRequest, ok bool) {
 }
 
 // checkFurtherGrants checks the requests that can reach beyond their scope: they reveal protected fields, or affect other queues.
-func checkFurtherGrants(s *scope, req proto.Message) (err error) {
+func checkFurtherGrants(s *scope, req proto.Message) error {
 	payloads := func(queue span) error { return s.need(access.ReadPayloads, namedOrDefault(s.tenant), queue) }
 	switch r := req.(type) {
 	case *v1.CreateJobRequest:
@@ -220,19 +220,8 @@ func checkFurtherGrants(s *scope, req proto.Message) (err error) {
 		}
 	case *v1.ListExecutionsRequest:
 		if r.Payloads {
-			s.detail = fmt.Sprintf("queue=%s job=%s state=%s", r.Queue, r.JobId, r.State)
-			if r.Where != nil {
-				s.detail = describeWhere(r.Where)
-			}
-			err = payloads(named(cmp.Or(r.Where.GetQueue(), r.Queue), anyName))
-		}
-		if r.ErrorContains != "" || r.DeadGroup != "" || r.Handler != "" { // a match would reveal the text
-			return cmp.Or(err, payloads(named(r.Queue, allNames)))
-		}
-	case *v1.GroupDeadLettersRequest:
-		if r.ErrorContains != "" || r.Group != "" {
-			return payloads(named(r.Queue, allNames))
+			return payloads(named(validate.FilterOf(r).Queue, anyName))
 		}
 	}
-	return err
+	return nil
 }

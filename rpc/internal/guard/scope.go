@@ -260,12 +260,9 @@ func (s *scope) deadLetters(req validate.DeadLetterSelection, toQueue string) er
 		s.detail = "to_queue=" + toQueue + " " + s.detail
 	}
 	tenants, err := s.executions(access.Operate, "execution_ids", req.GetExecutionIds())
-	if f := validate.DeadLetterFilter(req); f != nil && err == nil {
-		tenant, queue := namedOrDefault(f.Tenant), named(f.Queue, allNames)
-		tenants, err = append(tenants, tenant.name), s.need(access.Operate, tenant, queue)
-		if (f.ErrorContains != "" || validate.DeadLetterGroup(req) != "") && err == nil { // the count would reveal the text
-			err = s.need(access.ReadPayloads, tenant, queue)
-		}
+	if f := validate.FilterOf(req); f.ExecutionFilter != nil && err == nil {
+		tenant := namedOrDefault(f.Tenant)
+		tenants, err = append(tenants, tenant.name), s.need(access.Operate, tenant, named(f.Queue, allNames))
 	}
 	s.kind, s.tenant, s.name = "dead-letters", "", ""
 	if len(tenants) == 1 {

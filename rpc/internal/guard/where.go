@@ -13,11 +13,11 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 )
 
-// This file checks and describes the field "where" of a request.
+// This file checks and describes the filter of a request.
 
-// needWhere checks the filters whose matches would reveal protected text. A reader who may see no payloads at all can still select by
+// needFilter checks the filters whose matches would reveal protected text. A reader who may see no payloads at all can still select by
 // task, because LimitTaskFilter then leaves only the names that are public.
-func needWhere(s *scope, p access.Permission, where *v1.ExecutionFilter) error {
+func needFilter(s *scope, p access.Permission, where *v1.ExecutionFilter) error {
 	tenant := namedOrDefault(s.tenant)
 	readsSomePayloads := s.principal.Allows(access.ReadPayloads, tenant.name, cmp.Or(where.Queue, access.Any))
 	mayRevealTask := where.Task != "" && (p != access.Read || readsSomePayloads)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strings"
 
 	"connectrpc.com/connect"
 
@@ -52,64 +51,53 @@ func needStoredSteps(s *scope) error {
 // needStepsAndChildren checks the steps of the matching runs that have started and not finished, and the children that the call would
 // cancel. Runs keep the definition that they started with, so the job's own does not decide. If the filter selects jobs, it includes the
 // executions that they have left in other queues.
-func needStepsAndChildren(s *scope, f *storagev1.Filter, selectsJobs bool) error {
-	var labels []fsm.LabelFilter
-	for _, l := range f.Labels {
-		labels = append(labels, fsm.LabelFilter{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
-	}
+func needStepsAndChildren(s *scope, f *storagev1.Selection, selectsJobs bool) error {
 	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool {
-		isInQueue := f.Queue == "" || e.Template.Queue == f.Queue
-		if !isInQueue && selectsJobs {
-			j := fsm.ReadJob(r, e.Tenant, e.JobId)
-			isInQueue = j.GetIncarnation() == e.Incarnation && cmp.Or(j.Template.GetQueue(), j.Queue) == f.Queue
+		if e.State >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED {
+			return false
 		}
-		return isInQueue && strings.HasPrefix(e.JobId, f.IdPrefix)
-	}
-	matching := fsm.ExecutionFilter{Tenant: f.Tenant, JobID: f.JobId, Selection: f.Selection}
-	running := matching
-	running.State = storagev1.ExecutionState_EXECUTION_STATE_RUNNING
-	err := query.CheckExecutions(s.ctx, s.guard.state, running, labels, func(r fsm.Reader, e *storagev1.Execution) error {
-		if !isSelected(r, e) {
-			return nil
+		if matches := fsm.Selects(r, f, e); matches || !selectsJobs {
+			return matches
 		}
-		return needRunSteps(s, access.Write, e)
-	})
-	if err != nil {
-		return err
+		j, job := fsm.ReadJob(r, e.Tenant, e.JobId), fsm.JobRef{Tenant: e.Tenant, JobID: e.JobId}
+		return j.GetIncarnation() == e.Incarnation && fsm.SelectsJob(f, job, cmp.Or(j.Template.GetQueue(), j.Queue), j.Labels)
 	}
-	return needChildren(s, access.Write, fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}, func(r fsm.Reader, e *storagev1.Execution) bool {
-		isUnfinished := e.State < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
-		return isUnfinished && isSelected(r, e) && fsm.MatchesExecution(r, matching, labels, e)
-	})
+	job := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}
+	if running := storagev1.ExecutionState_EXECUTION_STATE_RUNNING; fsm.MayHaveState(f, running) {
+		err := query.CheckExecutions(s.ctx, s.guard.state, job, running, func(r fsm.Reader, e *storagev1.Execution) error {
+			if !isSelected(r, e) {
+				return nil
+			}
+			return needRunSteps(s, access.Write, e)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return needChildren(s, access.Write, job, isSelected)
 }
 
 // needDeadSteps checks the steps and children of the dead letters that a requeue or a purge selects by a filter, and the definitions that
 // a requeue adopts. The search has no limit, because other dead letters must not be able to hide a run from it, and the task reads the
 // same rows.
 func needDeadSteps(s *scope, req validate.DeadLetterSelection) error {
-	f := validate.DeadLetterFilter(req)
-	tenant := cmp.Or(f.GetTenant(), limits.DefaultName)
-	if f == nil || s.principal.Allows(access.Operate, tenant, access.All) {
-		return nil
-	}
 	var v validate.Violations
-	v.OptionalName("filter.job_id", f.JobId)
-	dead := fsm.ExecutionFilter{
-		Tenant: tenant, JobID: f.JobId, Queue: f.Queue, State: storagev1.ExecutionState_EXECUTION_STATE_DEAD,
-		Reason: storagev1.DeadReason(f.Reason), ErrorContains: f.ErrorContains, DeadGroup: validate.DeadLetterGroup(req),
-		DeadBeforeMS: v.TimeBound("filter.dead_before", f.DeadBefore, 0), SequenceKey: req.GetSequence().GetKey(),
-	}
-	if where := req.GetWhere(); where != nil {
-		dead.Selection = v.Where(where, anyTimeMS)
+	f := v.Selection(req, anyTimeMS)
+	if f == nil || s.principal.Allows(access.Operate, f.Tenant, access.All) {
+		return nil
 	}
 	if err := v.Err(); err != nil {
 		return err
 	}
-	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool { return fsm.MatchesExecution(r, dead, nil, e) }
-	if err := needChildren(s, access.Operate, fsm.JobRef{Tenant: tenant, JobID: f.JobId}, isSelected); err != nil {
+	job, dead := fsm.JobRef{Tenant: f.Tenant, JobID: f.JobId}, storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	isSelected := func(r fsm.Reader, e *storagev1.Execution) bool { return e.State == dead && fsm.Selects(r, f, e) }
+	if err := needChildren(s, access.Operate, job, isSelected); err != nil {
 		return err
 	}
-	return query.CheckExecutions(s.ctx, s.guard.state, dead, nil, func(r fsm.Reader, e *storagev1.Execution) (err error) {
+	return query.CheckExecutions(s.ctx, s.guard.state, job, dead, func(r fsm.Reader, e *storagev1.Execution) (err error) {
+		if !isSelected(r, e) {
+			return nil
+		}
 		if len(e.Template.GetSteps()) > 0 {
 			err = needRunSteps(s, access.Operate, e)
 		}

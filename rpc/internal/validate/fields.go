@@ -61,14 +61,14 @@ func (v *Violations) Job(id, tenant string) JobRef {
 func (r JobRef) Key() fsm.JobRef { return fsm.JobRef{Tenant: r.Tenant, JobID: r.ID} }
 
 // LabelFilters validates and translates filters of the form "key=value", or "key" for any value.
-func (v *Violations) LabelFilters(field string, labels []string) (filters []fsm.LabelFilter) {
+func (v *Violations) LabelFilters(field string, labels []string) (filters []*storagev1.LabelSelector) {
 	if len(labels) > limits.MaxLabelFilters {
 		v.Add(field, "has %d filters; at most %d are allowed", len(labels), limits.MaxLabelFilters)
 	}
 	for _, label := range labels {
 		key, value, hasValue := strings.Cut(label, "=")
 		v.Pair(field, &storagev1.KeyValue{Key: key, Value: value}, limits.MaxLabelKeyBytes, limits.MaxLabelValueBytes)
-		filters = append(filters, fsm.LabelFilter{Key: key, Value: value, AnyValue: !hasValue})
+		filters = append(filters, &storagev1.LabelSelector{Key: key, Value: value, AnyValue: !hasValue})
 	}
 	return filters
 }

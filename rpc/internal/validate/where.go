@@ -3,9 +3,9 @@ package validate
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/taskname"
@@ -14,47 +14,70 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// WhereOf returns the field "where" of a request, or nil.
-func WhereOf(req any) *carillonv1.ExecutionFilter {
-	if r, ok := req.(interface {
-		GetWhere() *carillonv1.ExecutionFilter
-	}); ok {
-		return r.GetWhere()
-	}
-	return nil
-}
+const (
+	groupIDLength   = 16
+	groupIDAlphabet = "0123456789abcdef"
+)
 
-// Where validates and translates the field "where", which must not be nil. Its lists are sorted, because a selection is part of the
-// identity of a task or a page token.
-func (v *Violations) Where(f *carillonv1.ExecutionFilter, nowMS int64) *storagev1.Selection {
-	v.OptionalName("where.tenant", f.Tenant)
-	v.OptionalName("where.queue", f.Queue)
-	v.OptionalName("where.job_id", f.JobId)
-	v.OptionalName("where.id_prefix", f.IdPrefix)
-	v.Text("where.task", f.Task, limits.MaxHeaderValueBytes)
-	v.Text("where.handler", f.Handler, limits.MaxHeaderValueBytes)
-	v.DeadReason("where.dead_reason", f.DeadReason)
-	v.Text("where.error_contains", f.ErrorContains, limits.MaxReasonBytes)
-	v.DeadGroup("where.group", f.Group)
-	v.Text("where.sequence_key", f.SequenceKey, limits.MaxKeyBytes)
-	if _, ok := carillonv1.ExecutionKind_name[int32(f.Kind)]; !ok {
-		v.Add("where.kind", "is %d, which is not a valid kind", f.Kind)
+// Selection validates the filter of a request, in whichever form it has, and translates it. It returns nil if the request has none.
+func (v *Violations) Selection(req proto.Message, nowMS int64) *storagev1.Selection {
+	if r, ok := req.(DeadLetterSelection); ok {
+		v.oneDeadLetterSelection(r)
 	}
-	s := &storagev1.Selection{
-		Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, JobId: f.JobId, IdPrefix: f.IdPrefix, Task: taskname.Shorten(f.Task),
-		Handler: f.Handler, Labels: v.labelSelectors("where.label", f.Label), States: v.states("where.state", f.State),
-		Kind: storagev1.ExecutionKind(f.Kind), Suspended: f.Suspended, Failing: f.Failing, DeadReason: storagev1.DeadReason(f.DeadReason),
-		ErrorContains: f.ErrorContains, Group: f.Group, SequenceKey: f.SequenceKey, SinceMs: v.Instant("where.since", f.Since, nowMS),
+	f := FilterOf(req)
+	if f.ExecutionFilter == nil {
+		return nil
 	}
-	s.BeforeMs = v.End("where.before", f.Before, s.SinceMs, nowMS)
+	s := v.selection(f, nowMS)
+	switch req.(type) {
+	case *carillonv1.ListExecutionsRequest, *carillonv1.ListFailuresRequest, *carillonv1.GroupDeadLettersRequest:
+		if WhereOf(req) != nil {
+			v.onlyWhere(req.ProtoReflect(), s.Tenant)
+		} else if list, ok := req.(*carillonv1.ListExecutionsRequest); ok {
+			v.narrowList(s, list, nowMS)
+		}
+	}
 	return s
 }
 
-func (v *Violations) labelSelectors(field string, labels []string) (selectors []*storagev1.LabelSelector) {
-	for _, l := range v.LabelFilters(field, slices.Compact(slices.Sorted(slices.Values(labels)))) {
-		selectors = append(selectors, &storagev1.LabelSelector{Key: l.Key, Value: l.Value, AnyValue: l.AnyValue})
+// selection leaves an unset time unset, because a selection is part of the identity of a task or a page token.
+func (v *Violations) selection(f Filter, nowMS int64) *storagev1.Selection {
+	v.OptionalName(f.path("tenant"), f.Tenant)
+	v.OptionalName(f.path("queue"), f.Queue)
+	v.OptionalName(f.path("job_id"), f.JobId)
+	v.OptionalName(f.path("id_prefix"), f.IdPrefix)
+	v.Text(f.path("task"), f.Task, limits.MaxHeaderValueBytes)
+	v.Text(f.path("handler"), f.Handler, limits.MaxHeaderValueBytes)
+	v.Text(f.path("error_contains"), f.ErrorContains, limits.MaxReasonBytes)
+	v.Text(f.path("sequence_key"), f.SequenceKey, limits.MaxKeyBytes)
+	if f.Group != "" && (len(f.Group) != groupIDLength || strings.Trim(f.Group, groupIDAlphabet) != "") {
+		v.Add(f.path("group"), "must be the id of a group of failures, which is %d lowercase hexadecimal digits", groupIDLength)
 	}
-	return selectors
+	if _, ok := carillonv1.DeadReason_name[int32(f.DeadReason)]; !ok {
+		v.Add(f.path("dead_reason"), "is %d, which is not a valid reason", f.DeadReason)
+	}
+	if _, ok := carillonv1.ExecutionKind_name[int32(f.Kind)]; !ok {
+		v.Add(f.path("kind"), "is %d, which is not a valid kind", f.Kind)
+	}
+	labels := f.Label
+	if f.prefix != "" { // their order is no part of a task's identity, but the page tokens of older filters depend on it
+		labels = sortedSet(labels)
+	}
+	s := &storagev1.Selection{
+		Tenant: cmp.Or(f.Tenant, limits.DefaultName), Queue: f.Queue, JobId: f.JobId, IdPrefix: f.IdPrefix, Task: taskname.Shorten(f.Task),
+		Handler: f.Handler, Labels: v.LabelFilters(f.path("label"), labels), States: v.states(f.path("state"), f.State),
+		Kind: storagev1.ExecutionKind(f.Kind), Suspended: f.Suspended, Failing: f.Failing, DeadReason: storagev1.DeadReason(f.DeadReason),
+		ErrorContains: f.ErrorContains, Group: f.Group, SequenceKey: f.SequenceKey, SinceMs: v.Instant(f.path("since"), f.Since, nowMS),
+	}
+	s.BeforeMs = v.Instant(f.path("before"), f.Before, nowMS)
+	if s.BeforeMs != 0 && s.BeforeMs <= s.SinceMs {
+		v.Add(f.path("before"), "is not after the start of the period")
+	}
+	return s
+}
+
+func sortedSet[T cmp.Ordered](values []T) []T {
+	return slices.Compact(slices.Sorted(slices.Values(values)))
 }
 
 func (v *Violations) states(field string, states []carillonv1.ExecutionState) (stored []storagev1.ExecutionState) {
@@ -62,24 +85,13 @@ func (v *Violations) states(field string, states []carillonv1.ExecutionState) (s
 		v.Add(field, "has %d states; at most %d are allowed", len(states), limits.MaxStateFilters)
 		return nil
 	}
-	for _, state := range slices.Compact(slices.Sorted(slices.Values(states))) {
+	for _, state := range sortedSet(states) {
 		if _, ok := carillonv1.ExecutionState_name[int32(state)]; !ok || state == carillonv1.ExecutionState_EXECUTION_STATE_UNSPECIFIED {
 			v.Add(field, "has %d, which is not a valid state", state)
 		}
 		stored = append(stored, storagev1.ExecutionState(state))
 	}
 	return stored
-}
-
-// OnlyWhere rejects the given filters of a request whose field "where" replaces them. A tenant may be repeated.
-func (v *Violations) OnlyWhere(req proto.Message, s *storagev1.Selection, replaced ...protoreflect.Name) {
-	m := req.ProtoReflect()
-	for _, name := range replaced {
-		field := m.Descriptor().Fields().ByName(name)
-		if m.Has(field) && (name != "tenant" || m.Get(field).String() != s.Tenant) {
-			v.Add(string(name), "cannot be combined with where; set it there instead")
-		}
-	}
 }
 
 // WhereMayMatch rejects a selection that excludes all the executions that a call applies to, because its caller has misunderstood
@@ -104,12 +116,9 @@ func (v *Violations) WhereMayMatch(s *storagev1.Selection, what string, applies 
 	}
 }
 
-// IsWholeTenant reports whether a selection has nothing but its tenant.
-func IsWholeTenant(s *storagev1.Selection) bool {
-	return proto.Equal(s, &storagev1.Selection{Tenant: s.Tenant})
-}
-
-// TaskFilterOf returns the filter of a task that cancels or retries the executions of a selection.
-func TaskFilterOf(s *storagev1.Selection) *storagev1.Filter {
-	return &storagev1.Filter{Tenant: s.Tenant, Queue: s.Queue, IdPrefix: cmp.Or(s.JobId, s.IdPrefix), Labels: s.Labels, Selection: s}
+// NewestFirst rejects a stale read of a list in that order.
+func (v *Violations) NewestFirst(isNewestFirst, isStale bool) {
+	if isNewestFirst && isStale {
+		v.Add("newest_first", "cannot be combined with a stale read")
+	}
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
-	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
@@ -74,18 +73,7 @@ func (s *Service) ListUpcomingRuns(
 func (s *Service) ListFailures(ctx context.Context, req *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
 	var v validate.Violations
 	limit := v.PageSize(req.PageSize)
-	v.OptionalName("tenant", req.Tenant)
-	v.OptionalName("queue", req.Queue)
-	v.OptionalName("job_id", req.JobId)
-	nowMS := s.Clock.NowMS()
-	where := &storagev1.Selection{
-		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, JobId: req.JobId, SinceMs: v.Instant("since", req.Since, nowMS),
-	}
-	where.BeforeMs = v.End("before", req.Before, where.SinceMs, nowMS)
-	if req.Where != nil {
-		where = guard.LimitTaskFilter(ctx, v.Where(req.Where, nowMS))
-		v.OnlyWhere(req, where, "tenant", "queue", "job_id", "since", "before")
-	}
+	where := guard.LimitTaskFilter(ctx, v.Selection(req, s.Clock.NowMS()))
 	if err := v.Err(); err != nil {
 		return nil, err
 	}

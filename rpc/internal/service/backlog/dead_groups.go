@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -19,25 +17,11 @@ func (s *Service) GroupDeadLetters(
 	ctx context.Context, req *carillonv1.GroupDeadLettersRequest,
 ) (*carillonv1.GroupDeadLettersResponse, error) {
 	var v validate.Violations
-	v.OptionalName("tenant", req.Tenant)
-	v.OptionalName("queue", req.Queue)
-	v.OptionalName("job_id", req.JobId)
-	v.Text("error_contains", req.ErrorContains, limits.MaxReasonBytes)
-	v.DeadReason("reason", req.Reason)
-	v.DeadGroup("group", req.Group)
-	v.Text("sequence_key", req.SequenceKey, limits.MaxKeyBytes)
 	nowMS := s.Clock.NowMS()
-	filter := fsm.ExecutionFilter{
-		Tenant: cmp.Or(req.Tenant, limits.DefaultName), Queue: req.Queue, JobID: req.JobId, Reason: storagev1.DeadReason(req.Reason),
-		DeadBeforeMS: v.Instant("dead_before", req.DeadBefore, nowMS), ErrorContains: req.ErrorContains, DeadGroup: req.Group,
-		SequenceKey: req.SequenceKey,
-	}
+	filter := guard.LimitTaskFilter(ctx, v.Selection(req, nowMS))
 	if req.Where != nil {
-		where := v.Where(req.Where, nowMS)
-		v.OnlyWhere(req, where, "tenant", "queue", "job_id", "dead_before", "error_contains", "reason", "group", "sequence_key")
-		where.Failing = true
-		v.WhereMayMatch(where, "failing executions", func(storagev1.ExecutionState) bool { return true })
-		filter = fsm.FilterOf(guard.LimitTaskFilter(ctx, where))
+		filter.Failing = true
+		v.WhereMayMatch(filter, "failing executions", func(storagev1.ExecutionState) bool { return true })
 	}
 	if err := v.Err(); err != nil {
 		return nil, err

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -80,7 +82,7 @@ func (s *Service) RetryExecutions(
 		v.Add("where", "is required")
 		return nil, v.Err()
 	}
-	where := s.taskWhere(&v, req.Where, req.All)
+	where := s.taskSelection(&v, req, req.All)
 	where.Suspended = cmp.Or(where.Suspended, new(false))
 	if len(where.States) == 0 {
 		where.States = []storagev1.ExecutionState{storagev1.ExecutionState_EXECUTION_STATE_RETRYING}
@@ -88,7 +90,7 @@ func (s *Service) RetryExecutions(
 	v.WhereMayMatch(where, "executions that wait for a retry", func(state storagev1.ExecutionState) bool {
 		return state == storagev1.ExecutionState_EXECUTION_STATE_RETRYING && !where.GetSuspended()
 	})
-	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS, validate.TaskFilterOf(where), req, "")
+	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_RETRY_EXECUTIONS, where, req, "")
 	if err != nil {
 		return nil, err
 	}
@@ -99,18 +101,14 @@ func (s *Service) CancelExecutions(
 	ctx context.Context, req *carillonv1.CancelExecutionsRequest,
 ) (*carillonv1.CancelExecutionsResponse, error) {
 	var v validate.Violations
-	var filter *storagev1.Filter
-	switch {
-	case req.Where == nil:
-		filter = v.TaskFilter(req.Filter)
-	case req.Filter != nil:
+	if req.Where != nil && req.Filter != nil {
 		v.Add("where", "cannot be combined with filter")
-	default:
-		where := s.taskWhere(&v, req.Where, req.All)
-		v.WhereMayMatch(where, "unfinished executions", func(state storagev1.ExecutionState) bool {
+	}
+	filter := s.taskSelection(&v, req, req.Filter.GetAll() || req.Where != nil && req.All)
+	if req.Where != nil {
+		v.WhereMayMatch(filter, "unfinished executions", func(state storagev1.ExecutionState) bool {
 			return state < storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 		})
-		filter = validate.TaskFilterOf(where)
 	}
 	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_CANCEL_EXECUTIONS, filter, req, req.Reason)
 	if err != nil {
@@ -121,7 +119,7 @@ func (s *Service) CancelExecutions(
 
 func (s *Service) DeleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequest) (*carillonv1.DeleteJobsResponse, error) {
 	var v validate.Violations
-	filter := v.TaskFilter(req.Filter)
+	filter := s.taskSelection(&v, req, req.Filter.GetAll())
 	task, err := s.runFilterTask(ctx, v, storagev1.TaskKind_TASK_KIND_DELETE_JOBS, filter, req, "")
 	if err != nil {
 		return nil, err
@@ -129,17 +127,24 @@ func (s *Service) DeleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequ
 	return &carillonv1.DeleteJobsResponse{Task: task}, nil
 }
 
-// taskWhere validates and translates the field "where" of a task, which may select the whole tenant only if all is set.
-func (s *Service) taskWhere(v *validate.Violations, f *carillonv1.ExecutionFilter, all bool) *storagev1.Selection {
-	where := v.Where(f, s.Clock.NowMS())
-	if !all && validate.IsWholeTenant(where) {
+// taskSelection validates and translates the filter of a task, which may select the whole tenant only if all is set.
+func (s *Service) taskSelection(v *validate.Violations, req filterTaskRequest, all bool) *storagev1.Selection {
+	where := v.Selection(req, s.Clock.NowMS())
+	switch {
+	case where == nil:
+		v.Add("filter", "is required")
+	case all || !proto.Equal(where, &storagev1.Selection{Tenant: where.Tenant}):
+	case validate.WhereOf(req) != nil:
 		v.Add("where", "is empty; give a filter, or set all to select the whole tenant")
+	default:
+		v.Add("filter", "is empty; give a queue, a label or an id_prefix, or set all to select the whole tenant")
 	}
 	return where
 }
 
 // filterTaskRequest is what RetryExecutions, CancelExecutions and DeleteJobs have in common.
 type filterTaskRequest interface {
+	proto.Message
 	GetRequestId() string
 	GetDryRun() bool
 }
@@ -153,13 +158,14 @@ var filterTaskTexts = map[storagev1.TaskKind]string{
 
 // runFilterTask starts a task, or joins the one with the same request id, and returns its progress. v has the violations of the filter.
 func (s *Service) runFilterTask(
-	ctx context.Context, v validate.Violations, kind storagev1.TaskKind, filter *storagev1.Filter, req filterTaskRequest, reason string,
+	ctx context.Context, v validate.Violations, kind storagev1.TaskKind, where *storagev1.Selection, req filterTaskRequest, reason string,
 ) (*carillonv1.Task, error) {
 	v.Key("request_id", req.GetRequestId())
 	v.Text("reason", reason, limits.MaxReasonBytes)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
+	filter := validate.TaskFilter(req, where)
 	id := cmp.Or(req.GetRequestId(), ident.New())
 	start := &storagev1.StartTask{
 		// A tenant's name has no tilde, so two tenants never share a task.

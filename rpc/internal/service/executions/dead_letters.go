@@ -63,37 +63,19 @@ func (s *Service) deadLetters(
 ) (*carillonv1.Task, error) {
 	v.Key("request_id", req.GetRequestId())
 	v.Text("requested_by", req.GetRequestedBy(), limits.MaxByBytes)
-	ids, filter, group := req.GetExecutionIds(), validate.DeadLetterFilter(req), req.GetGroup()
-	v.DeadGroup("group.id", group.GetId())
-	checkSequence(&v, req)
-	switch {
-	case req.GetWhere() != nil:
-		filter = nil
-	case group != nil && (len(ids) > 0 || req.GetFilter() != nil):
-		v.Add("group", "cannot be combined with execution_ids or filter; use group.filter to narrow it")
-	case group != nil && group.Id == "":
-		v.Add("group.id", "is required")
-	case len(ids) > 0 && filter != nil:
-		v.Add("filter", "cannot be combined with execution_ids; set only one of them")
-	case len(ids) == 0 && filter == nil:
-		v.Add("filter", "is required unless execution_ids are given")
-	case len(ids) > limits.MaxDeadLetterIDs:
-		v.Add("execution_ids", "has %d ids; at most %d are allowed", len(ids), limits.MaxDeadLetterIDs)
+	ids, selected := req.GetExecutionIds(), v.Selection(req, s.Clock.NowMS())
+	if req.GetWhere() != nil {
+		v.WhereMayMatch(selected, "dead letters", func(state storagev1.ExecutionState) bool {
+			return state == storagev1.ExecutionState_EXECUTION_STATE_DEAD && selected.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP
+		})
 	}
-	selected := cmp.Or(s.deadWhere(&v, req), v.DeadLetterFilter(filter, s.Clock.NowMS()))
 	if err := v.Err(); err != nil {
 		return nil, err
-	}
-	if group != nil {
-		selected.DeadGroup = group.Id
 	}
 	if len(order.KeepSteps) > 0 || order.Detach {
 		if err := s.Level.RequireLevel(ctx, fsm.SafeDefaultsLevel, "a requeue with keep_steps or detach"); err != nil {
 			return nil, err
 		}
-	}
-	if sequence := req.GetSequence(); sequence != nil {
-		selected.SequenceKey, selected.DeadGroup = sequence.Key, sequence.GroupId
 	}
 	id := req.GetRequestId()
 	if id == "" {
@@ -116,8 +98,9 @@ func (s *Service) deadLetters(
 	if kind == storagev1.TaskKind_TASK_KIND_PURGE_DEAD {
 		blocked = s.blockedByFilter(ctx, selected)
 	}
+	filter := validate.TaskFilter(req, selected)
 	progress, err := propose.AwaitTask(ctx, func(ctx context.Context) (backend.TaskProgress, error) {
-		return s.Tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: selected, Order: order, Origin: call.Origin(ctx)})
+		return s.Tasks.RunTask(ctx, &storagev1.StartTask{Id: taskID, Kind: kind, Filter: filter, Order: order, Origin: call.Origin(ctx)})
 	})
 	task := propose.TaskOf(progress)
 	task.Id, task.RefusedCount = id, progress.Refused
@@ -131,28 +114,13 @@ func (s *Service) deadLetters(
 	warnOfNotes(ctx, progress.Notes)
 	if !shard.NothingDone(err) {
 		s.logDeadLetterRequest(kind, order, task, slog.Group("filter", "tenant", selected.Tenant, "queue", selected.Queue, "job", selected.JobId,
-			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || selected.DeadGroup != "",
-			"reason", selected.Reason.String(), "sequence_key", selected.SequenceKey, "where", selected.Selection != nil))
+			"before_ms", selected.BeforeMs, "by_error_text", selected.ErrorContains != "" || selected.Group != "",
+			"reason", selected.DeadReason.String(), "sequence_key", selected.SequenceKey, "where", filter.Selection != nil))
 	}
 	if err != nil {
 		return nil, err
 	}
 	return task, nil
-}
-
-// deadWhere validates and translates the field "where" of a requeue or a purge. It returns nil if that is not set.
-func (s *Service) deadWhere(v *validate.Violations, req validate.DeadLetterSelection) *storagev1.Filter {
-	if req.GetWhere() == nil {
-		return nil
-	}
-	if len(req.GetExecutionIds()) > 0 || req.GetFilter() != nil || req.GetGroup() != nil || req.GetSequence() != nil {
-		v.Add("where", "cannot be combined with execution_ids, filter, group or sequence")
-	}
-	where := v.Where(req.GetWhere(), s.Clock.NowMS())
-	v.WhereMayMatch(where, "dead letters", func(state storagev1.ExecutionState) bool {
-		return state == storagev1.ExecutionState_EXECUTION_STATE_DEAD && where.Kind != storagev1.ExecutionKind_EXECUTION_KIND_STEP
-	})
-	return &storagev1.Filter{Tenant: where.Tenant, Queue: where.Queue, JobId: where.JobId, Selection: where}
 }
 
 func warnNotRequeued(ctx context.Context, count uint64, why string) {

@@ -14,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
-	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
 )
 
@@ -23,19 +22,6 @@ import (
 // blockedTimeout limits the search for the jobs that a purge releases. It is only for a warning, so an unavailable shard must not
 // keep the purge from reaching the others.
 const blockedTimeout = 3 * time.Second
-
-func checkSequence(v *validate.Violations, req validate.DeadLetterSelection) {
-	switch sequence := req.GetSequence(); {
-	case sequence == nil:
-	case len(req.GetExecutionIds()) > 0 || req.GetFilter() != nil || req.GetGroup() != nil:
-		v.Add("sequence", "cannot be combined with execution_ids, filter or group; use sequence.filter or sequence.group_id to narrow it")
-	case sequence.Key == "":
-		v.Add("sequence.key", "is required")
-	default:
-		v.Text("sequence.key", sequence.Key, limits.MaxKeyBytes)
-		v.DeadGroup("sequence.group_id", sequence.GroupId)
-	}
-}
 
 // idList has a request's execution ids, each once, with those of a sequence in the order in which their jobs were accepted.
 type idList struct {
@@ -91,13 +77,10 @@ func (s *Service) blockedByIDs(ctx context.Context, ids []fsm.Identity) []query.
 	return query.BlockedByEach(ctx, s.Shards, ids)
 }
 
-func (s *Service) blockedByFilter(ctx context.Context, f *storagev1.Filter) query.Blocked {
+func (s *Service) blockedByFilter(ctx context.Context, f *storagev1.Selection) query.Blocked {
 	ctx, cancel := context.WithTimeout(ctx, blockedTimeout)
 	defer cancel()
-	blocked, _ := query.BlockedByDeadLetters(ctx, s.Shards, fsm.ExecutionFilter{ // the purge itself reports an unavailable shard
-		Tenant: f.Tenant, Queue: f.Queue, JobID: f.JobId, Reason: f.Reason, DeadBeforeMS: f.BeforeMs, ErrorContains: f.ErrorContains,
-		DeadGroup: f.DeadGroup, SequenceKey: f.SequenceKey, Selection: f.Selection,
-	})
+	blocked, _ := query.BlockedByDeadLetters(ctx, s.Shards, f) // the purge itself reports an unavailable shard
 	return blocked
 }
 

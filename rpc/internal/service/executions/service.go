@@ -119,50 +119,22 @@ func (s *Service) ListExecutions(
 	if req.Payloads {
 		limit = min(limit, limits.MaxPayloadPage)
 	}
-	v.OptionalName("tenant", req.Tenant)
-	v.OptionalName("job_id", req.JobId)
-	v.OptionalName("queue", req.Queue)
-	v.Text("sequence_key", req.SequenceKey, limits.MaxKeyBytes)
-	if _, ok := carillonv1.ExecutionState_name[int32(req.State)]; !ok {
-		v.Add("state", "is %d, which is not a valid state", req.State)
-	}
-	if _, ok := carillonv1.ExecutionKind_name[int32(req.Kind)]; !ok {
-		v.Add("kind", "is %d, which is not a valid kind", req.Kind)
-	}
-	v.DeadReason("dead_reason", req.DeadReason)
-	v.Text("error_contains", req.ErrorContains, limits.MaxReasonBytes)
-	v.DeadGroup("dead_group", req.DeadGroup)
-	labels := v.LabelFilters("label", req.Label)
-	before := v.Instant("dead_before", req.DeadBefore, s.Clock.NowMS())
-	finishedSince := v.Instant("finished_since", req.FinishedSince, s.Clock.NowMS())
-	finishedBefore := v.End("finished_before", req.FinishedBefore, finishedSince, s.Clock.NowMS())
-	v.Text("handler", req.Handler, limits.MaxHeaderValueBytes)
+	where := guard.LimitTaskFilter(ctx, v.Selection(req, s.Clock.NowMS()))
 	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
-	isUnfinished := req.State != carillonv1.ExecutionState_EXECUTION_STATE_UNSPECIFIED && req.State < carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
-	if isUnfinished && (req.NewestFirst || finishedSince != 0 || finishedBefore != 0) {
-		v.Add("state", "is not a final state, but only finished executions can be listed newest first or by time")
+	if req.NewestFirst && req.Where != nil {
+		v.WhereMayMatch(where, "finished executions", func(state storagev1.ExecutionState) bool {
+			return state >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
+		})
 	}
-	where := s.listedWhere(&v, req)
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
-	filter := fsm.ExecutionFilter{
-		Tenant: req.Tenant, JobID: req.JobId, Queue: req.Queue, State: storagev1.ExecutionState(req.State),
-		Kind: storagev1.ExecutionKind(req.Kind), Reason: storagev1.DeadReason(req.DeadReason),
-		DeadBeforeMS: before, ErrorContains: req.ErrorContains, DeadGroup: req.DeadGroup, SequenceKey: req.SequenceKey,
-		FinishedSinceMS: finishedSince, FinishedBeforeMS: finishedBefore, Handler: req.Handler, Suspended: req.Suspended,
-	}
-	if filter.Tenant == "" {
-		filter.Tenant = limits.DefaultName
-	}
-	if where != nil {
-		filter = fsm.FilterOf(guard.LimitTaskFilter(ctx, where))
-	}
+	list := query.ExecutionList(req, where)
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary}
 	if req.NewestFirst {
-		return s.listFinished(ctx, filter, labels, req.Payloads, paging)
+		return s.listFinished(ctx, list, where, req.Payloads, paging)
 	}
-	executions, next, err := query.ListExecutions(ctx, s.Shards, filter, labels, req.Payloads, paging,
+	executions, next, err := query.ListExecutions(ctx, s.Shards, list, where, req.Payloads, paging,
 		func(found query.Execution) *carillonv1.Execution { return showExecution(found, false) })
 	if err != nil {
 		return nil, err
@@ -170,26 +142,10 @@ func (s *Service) ListExecutions(
 	return &carillonv1.ListExecutionsResponse{Executions: executions, NextPageToken: next}, nil
 }
 
-// listedWhere validates and translates the field "where" of a list. It returns nil if that is not set.
-func (s *Service) listedWhere(v *validate.Violations, req *carillonv1.ListExecutionsRequest) *storagev1.Selection {
-	if req.Where == nil {
-		return nil
-	}
-	where := v.Where(req.Where, s.Clock.NowMS())
-	v.OnlyWhere(req, where, "tenant", "job_id", "queue", "sequence_key", "state", "kind", "dead_reason", "dead_before", "error_contains",
-		"dead_group", "label", "finished_since", "finished_before", "handler", "suspended")
-	if req.NewestFirst {
-		v.WhereMayMatch(where, "finished executions", func(state storagev1.ExecutionState) bool {
-			return state >= storagev1.ExecutionState_EXECUTION_STATE_SUCCEEDED
-		})
-	}
-	return where
-}
-
 func (s *Service) listFinished(
-	ctx context.Context, filter fsm.ExecutionFilter, labels []fsm.LabelFilter, withPayloads bool, paging query.Paging,
+	ctx context.Context, list shard.List, where *storagev1.Selection, withPayloads bool, paging query.Paging,
 ) (*carillonv1.ListExecutionsResponse, error) {
-	page, next, err := query.ListFinishedExecutions(ctx, s.Shards, filter, labels, withPayloads, paging)
+	page, next, err := query.ListFinishedExecutions(ctx, s.Shards, list, where, withPayloads, paging)
 	if err != nil {
 		return nil, err
 	}

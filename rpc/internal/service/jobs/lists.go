@@ -19,12 +19,12 @@ import (
 )
 
 func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest) (*carillonv1.ListJobsResponse, error) {
-	filter, limit, err := jobFilter(req)
+	filter, limit, err := s.jobQuery(req)
 	if err != nil {
 		return nil, err
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale, WithSummary: req.WithSummary || req.Search != ""}
-	search := query.Search{Text: req.Search, MayMatch: guard.CallerOf(ctx).SearchPermit(filter.Tenant)}
+	search := query.Search{Text: req.Search, MayMatch: guard.CallerOf(ctx).SearchPermit(filter.Where.Tenant)}
 	if req.NewestFirst {
 		return s.listNewestJobs(ctx, filter, search, req.WithLastRun, paging)
 	}
@@ -32,7 +32,7 @@ func (s *Service) ListJobs(ctx context.Context, req *carillonv1.ListJobsRequest)
 }
 
 func (s *Service) listJobs(
-	ctx context.Context, filter fsm.JobFilter, search query.Search, withLastRun bool, paging query.Paging,
+	ctx context.Context, filter fsm.JobQuery, search query.Search, withLastRun bool, paging query.Paging,
 ) (*carillonv1.ListJobsResponse, error) {
 	jobs, next, err := query.ListJobs(ctx, s.Shards, filter, search, withLastRun, paging, s.showJob)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Service) listJobs(
 }
 
 func (s *Service) listNewestJobs(
-	ctx context.Context, filter fsm.JobFilter, search query.Search, withLastRun bool, paging query.Paging,
+	ctx context.Context, filter fsm.JobQuery, search query.Search, withLastRun bool, paging query.Paging,
 ) (*carillonv1.ListJobsResponse, error) {
 	page, next, err := query.ListNewestJobs(ctx, s.Shards, filter, search, withLastRun, paging)
 	if err != nil {
@@ -62,19 +62,13 @@ func (s *Service) listNewestJobs(
 	return res, nil
 }
 
-// jobFilter validates and translates the filters of a list of jobs.
-func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
+// jobQuery validates and translates the filters of a list of jobs.
+func (s *Service) jobQuery(req *carillonv1.ListJobsRequest) (fsm.JobQuery, int, error) {
 	var v validate.Violations
 	limit := v.PageSize(req.PageSize)
-	v.OptionalName("tenant", req.Tenant)
-	v.OptionalName("queue", req.Queue)
-	v.OptionalName("id_prefix", req.IdPrefix)
+	filter := fsm.JobQuery{Where: v.Selection(req, s.Clock.NowMS()), Recurring: req.Recurring}
 	v.Text("search", req.Search, limits.MaxSearchBytes)
 	v.NewestFirst(req.NewestFirst, req.Stale || req.MaxStaleness != nil)
-	filter := fsm.JobFilter{Tenant: req.Tenant, Queue: req.Queue, IDPrefix: req.IdPrefix, Recurring: req.Recurring}
-	if filter.Tenant == "" {
-		filter.Tenant = limits.DefaultName
-	}
 	switch req.State {
 	case carillonv1.JobState_JOB_STATE_UNSPECIFIED:
 	default:
@@ -87,7 +81,6 @@ func jobFilter(req *carillonv1.ListJobsRequest) (fsm.JobFilter, int, error) {
 			v.Add("state", "is %d, which is not a valid state", req.State)
 		}
 	}
-	filter.Labels = v.LabelFilters("label", req.Label)
 	return filter, limit, v.Err()
 }
 
@@ -97,20 +90,19 @@ func (s *Service) GetJobHistory(
 	var v validate.Violations
 	ref := v.Job(req.Id, req.Tenant)
 	limit := v.PageSize(req.PageSize)
-	filter := fsm.ExecutionFilter{Tenant: ref.Tenant, JobID: ref.ID}
-	if req.Where != nil {
-		filter.Selection = v.Where(req.Where, s.Clock.NowMS())
+	where := v.Selection(req, s.Clock.NowMS())
+	if where != nil {
 		if req.Where.Tenant != "" && req.Where.Tenant != ref.Tenant {
 			v.Add("where.tenant", "is not the tenant of the job")
 		}
-		filter.Selection.Tenant = ref.Tenant
-		guard.LimitTaskFilter(ctx, filter.Selection)
+		where.Tenant = ref.Tenant
+		guard.LimitTaskFilter(ctx, where)
 	}
 	if err := v.Err(); err != nil {
 		return nil, err
 	}
 	paging := query.Paging{Token: req.PageToken, Limit: limit, Stale: req.Stale}
-	page, next, err := query.ListHistory(ctx, s.Shards, filter, req.NewestFirst, paging)
+	page, next, err := query.ListHistory(ctx, s.Shards, ref.Key(), where, req.NewestFirst, paging)
 	if err != nil {
 		return nil, err
 	}

@@ -176,12 +176,12 @@ func parseRule(v *validate.Violations, r *carillonv1.PauseRule, nowMS int64) *st
 		v.Add("rule.label", "is required: at least one")
 	}
 	keys := map[string]bool{}
-	for _, f := range v.LabelFilters("rule.label", r.Label) {
+	rule.Labels = v.LabelFilters("rule.label", r.Label)
+	for _, f := range rule.Labels {
 		if keys[f.Key] {
 			v.Add("rule.label", "has %q twice; each label key may appear only once", f.Key)
 		}
 		keys[f.Key] = true
-		rule.Labels = append(rule.Labels, &storagev1.LabelSelector{Key: f.Key, Value: f.Value, AnyValue: f.AnyValue})
 	}
 	slices.SortFunc(rule.Labels, func(a, b *storagev1.LabelSelector) int {
 		return strings.Compare(selectorText(a), selectorText(b))

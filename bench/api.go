@@ -7,7 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -51,20 +52,20 @@ func newAPIOver(e endpoint, transport *http.Transport) *api {
 	transport.DialContext = e.dial
 	base := e.bases[0]
 	httpClient := e.newCaller(newRotation(transport, e.bases))
-	options := []connect.ClientOption{
-		connect.WithCodec(codec.Proto{}),
+	client := connect.NewClient(connecthttp.NewTransport(httpClient, base,
+		connecthttp.WithCodecs(codec.Proto{}),
 		// Payloads are random and travel over loopback, so compression would only measure gzip.
-		connect.WithAcceptCompression("gzip", nil, nil),
-		connect.WithReadMaxBytes(64 << 20),
-	}
+		connecthttp.WithCompressors(),
+		connecthttp.WithReadMaxBytes(64<<20),
+	))
 	return &api{
 		transport: transport,
 		direct:    e.newCaller(transport),
-		access:    carillonv1connect.NewAccessServiceClient(httpClient, base, options...),
-		jobs:      carillonv1connect.NewJobServiceClient(httpClient, base, options...),
-		workers:   carillonv1connect.NewWorkerServiceClient(httpClient, base, options...),
-		queues:    carillonv1connect.NewQueueServiceClient(httpClient, base, options...),
-		cluster:   carillonv1connect.NewClusterServiceClient(httpClient, base, options...),
+		access:    carillonv1connect.NewAccessServiceClient(client),
+		jobs:      carillonv1connect.NewJobServiceClient(client),
+		workers:   carillonv1connect.NewWorkerServiceClient(client),
+		queues:    carillonv1connect.NewQueueServiceClient(client),
+		cluster:   carillonv1connect.NewClusterServiceClient(client),
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sync/errgroup"
 
@@ -66,7 +65,7 @@ func audit(ctx context.Context, a *api, queues []string, want *fingerprint) (mis
 func listInto(ctx context.Context, a *api, tenant, queue string, found *fingerprint) error {
 	req := &carillonv1.ListJobsRequest{Tenant: tenant, Queue: queue, PageSize: 1000}
 	for start := time.Now(); ; {
-		resp, err := a.jobs.ListJobs(ctx, connect.NewRequest(req))
+		resp, err := a.jobs.ListJobs(ctx, req)
 		if err != nil && worthRetrying(ctx, err) && time.Since(start) < retryLimit {
 			if err := wait(ctx, retryPause); err != nil {
 				return err
@@ -76,10 +75,10 @@ func listInto(ctx context.Context, a *api, tenant, queue string, found *fingerpr
 		if err != nil {
 			return fmt.Errorf("list jobs of tenant %s: %w", tenant, err)
 		}
-		for _, job := range resp.Msg.GetJobs() {
+		for _, job := range resp.GetJobs() {
 			found.add(job.GetTenant(), job.GetId())
 		}
-		if req.PageToken = resp.Msg.GetNextPageToken(); req.PageToken == "" {
+		if req.PageToken = resp.GetNextPageToken(); req.PageToken == "" {
 			return nil
 		}
 		start = time.Now()

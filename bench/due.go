@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"connectrpc.com/connect"
-
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -78,7 +76,7 @@ func (s *session) limitQueues(ctx context.Context) error {
 	}
 	for _, name := range s.plan(1, at(time.Time{})).queues {
 		queue := &carillonv1.Queue{Name: name, Concurrency: uint32(s.queueConcurrency)}
-		if _, err := s.admin.queues.CreateQueue(ctx, connect.NewRequest(&carillonv1.CreateQueueRequest{Queue: queue})); err != nil {
+		if _, err := s.admin.queues.CreateQueue(ctx, &carillonv1.CreateQueueRequest{Queue: queue}); err != nil {
 			return fmt.Errorf("limit the concurrency of queue %s: %w", name, err)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -18,13 +17,15 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -94,11 +95,11 @@ func newFake(f faults) *fake {
 // handler serves the fake as the server does, over unencrypted HTTP/2 too.
 func (f *fake) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle(carillonv1connect.NewJobServiceHandler(f))
-	mux.Handle(carillonv1connect.NewWorkerServiceHandler(f))
-	mux.Handle(carillonv1connect.NewClusterServiceHandler(f))
-	mux.Handle(carillonv1connect.NewQueueServiceHandler(f))
-	mux.Handle(carillonv1connect.NewActivityServiceHandler(f))
+	mux.Handle(testrpc.Service(carillonv1connect.RegisterJobServiceHandler, f))
+	mux.Handle(testrpc.Service(carillonv1connect.RegisterWorkerServiceHandler, f))
+	mux.Handle(testrpc.Service(carillonv1connect.RegisterClusterServiceHandler, f))
+	mux.Handle(testrpc.Service(carillonv1connect.RegisterQueueServiceHandler, f))
+	mux.Handle(testrpc.Service(carillonv1connect.RegisterActivityServiceHandler, f))
 	mux.HandleFunc("/readyz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, _ *http.Request) {
 		f.mu.Lock()
@@ -140,7 +141,7 @@ func bothProtocols() *http.Protocols {
 func (f *fake) lost() error {
 	f.faults.calls++
 	if f.faults.loseAnswers && f.faults.calls%2 == 1 {
-		return connect.NewError(connect.CodeUnavailable, errors.New("the answer is lost"))
+		return connect.NewError(connect.CodeUnavailable, "the answer is lost")
 	}
 	return nil
 }
@@ -236,33 +237,33 @@ func (f *fake) read(journal []byte) error {
 	return nil
 }
 
-func (f *fake) GetClock(context.Context, *connect.Request[carillonv1.GetClockRequest],
-) (*connect.Response[carillonv1.GetClockResponse], error) {
-	return connect.NewResponse(&carillonv1.GetClockResponse{ApiRevision: callspec.Revision}), nil
+func (f *fake) GetClock(context.Context, *carillonv1.GetClockRequest,
+) (*carillonv1.GetClockResponse, error) {
+	return &carillonv1.GetClockResponse{ApiRevision: callspec.Revision}, nil
 }
 
-func (f *fake) CreateJob(ctx context.Context, req *connect.Request[carillonv1.CreateJobRequest],
-) (*connect.Response[carillonv1.CreateJobResponse], error) {
+func (f *fake) CreateJob(ctx context.Context, req *carillonv1.CreateJobRequest,
+) (*carillonv1.CreateJobResponse, error) {
 	f.mu.Lock()
-	r, e := f.create(req.Msg)
+	r, e := f.create(req)
 	f.mu.Unlock()
 	if e != nil {
-		return nil, connect.NewError(connect.CodeResourceExhausted, errors.New(e.GetCode()))
+		return nil, connect.NewError(connect.CodeResourceExhausted, e.GetCode())
 	}
 	res := &carillonv1.CreateJobResponse{Id: r.GetId(), Tenant: r.GetTenant()}
-	if req.Msg.Wait != nil {
-		awaited, _ := f.WaitJob(ctx, connect.NewRequest(&carillonv1.WaitJobRequest{Id: res.Id, Wait: req.Msg.Wait})) // it never fails
-		res.Finished, res.Execution = &awaited.Msg.Finished, awaited.Msg.Execution
+	if req.Wait != nil {
+		awaited, _ := f.WaitJob(ctx, &carillonv1.WaitJobRequest{Id: res.Id, Wait: req.Wait}) // it never fails
+		res.Finished, res.Execution = &awaited.Finished, awaited.Execution
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
-func (f *fake) BatchCreateJobs(_ context.Context, req *connect.Request[carillonv1.BatchCreateJobsRequest],
-) (*connect.Response[carillonv1.BatchCreateJobsResponse], error) {
+func (f *fake) BatchCreateJobs(_ context.Context, req *carillonv1.BatchCreateJobsRequest,
+) (*carillonv1.BatchCreateJobsResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	resp := &carillonv1.BatchCreateJobsResponse{}
-	for _, item := range req.Msg.GetItems() {
+	for _, item := range req.GetItems() {
 		result := &carillonv1.BatchCreateJobsResult{}
 		if r, e := f.create(item); e != nil {
 			result.Result = &carillonv1.BatchCreateJobsResult_Error{Error: e}
@@ -271,77 +272,77 @@ func (f *fake) BatchCreateJobs(_ context.Context, req *connect.Request[carillonv
 		}
 		resp.Results = append(resp.Results, result)
 	}
-	return connect.NewResponse(resp), f.lost()
+	return resp, f.lost()
 }
 
-func (f *fake) GetJob(_ context.Context, req *connect.Request[carillonv1.GetJobRequest],
-) (*connect.Response[carillonv1.GetJobResponse], error) {
-	id := req.Msg.GetId()
+func (f *fake) GetJob(_ context.Context, req *carillonv1.GetJobRequest,
+) (*carillonv1.GetJobResponse, error) {
+	id := req.GetId()
 	switch {
 	case strings.HasPrefix(id, "none-"):
-		return nil, connect.NewError(connect.CodeNotFound, errors.New("no such job"))
+		return nil, connect.NewError(connect.CodeNotFound, "no such job")
 	case f.faults.mixUp:
 		id = "another"
 	}
-	return connect.NewResponse(&carillonv1.GetJobResponse{Job: &carillonv1.Job{Id: id}}), nil
+	return &carillonv1.GetJobResponse{Job: &carillonv1.Job{Id: id}}, nil
 }
 
-func (f *fake) CreateQueue(_ context.Context, req *connect.Request[carillonv1.CreateQueueRequest],
-) (*connect.Response[carillonv1.CreateQueueResponse], error) {
-	return connect.NewResponse(&carillonv1.CreateQueueResponse{Queue: req.Msg.GetQueue()}), nil
+func (f *fake) CreateQueue(_ context.Context, req *carillonv1.CreateQueueRequest,
+) (*carillonv1.CreateQueueResponse, error) {
+	return &carillonv1.CreateQueueResponse{Queue: req.GetQueue()}, nil
 }
 
-func (f *fake) GetQueue(_ context.Context, req *connect.Request[carillonv1.GetQueueRequest],
-) (*connect.Response[carillonv1.GetQueueResponse], error) {
-	return connect.NewResponse(&carillonv1.GetQueueResponse{Queue: &carillonv1.Queue{Name: req.Msg.GetName()}}), nil
+func (f *fake) GetQueue(_ context.Context, req *carillonv1.GetQueueRequest,
+) (*carillonv1.GetQueueResponse, error) {
+	return &carillonv1.GetQueueResponse{Queue: &carillonv1.Queue{Name: req.GetName()}}, nil
 }
 
-func (f *fake) ListJobs(_ context.Context, req *connect.Request[carillonv1.ListJobsRequest],
-) (*connect.Response[carillonv1.ListJobsResponse], error) {
+func (f *fake) ListJobs(_ context.Context, req *carillonv1.ListJobsRequest,
+) (*carillonv1.ListJobsResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	resp := &carillonv1.ListJobsResponse{}
 	first := 0
-	if token := req.Msg.GetPageToken(); token != "" {
+	if token := req.GetPageToken(); token != "" {
 		var err error
 		if first, err = strconv.Atoi(token); err != nil {
-			return nil, connect.NewError(connect.CodeInvalidArgument, err)
+			return nil, rpcerror.Wrap(connect.CodeInvalidArgument, err)
 		}
 	}
 	for n := first; n < len(f.jobs); n++ {
 		job := f.jobs[n]
-		if job.spec.GetTenant() != req.Msg.GetTenant() || has(f.faults.unlisted, n) ||
-			req.Msg.GetQueue() != "" && req.Msg.GetQueue() != job.spec.GetQueue() {
+		if job.spec.GetTenant() != req.GetTenant() || has(f.faults.unlisted, n) ||
+			req.GetQueue() != "" && req.GetQueue() != job.spec.GetQueue() {
 			continue
 		}
-		if len(resp.GetJobs()) == int(req.Msg.GetPageSize()) {
+		if len(resp.GetJobs()) == int(req.GetPageSize()) {
 			resp.NextPageToken = strconv.Itoa(n)
 			break
 		}
 		resp.Jobs = append(resp.Jobs, &carillonv1.Job{Id: job.id, Tenant: job.spec.GetTenant()})
 	}
-	return connect.NewResponse(resp), nil
+	return resp, nil
 }
 
-func (f *fake) GetCluster(context.Context, *connect.Request[carillonv1.GetClusterRequest],
-) (*connect.Response[carillonv1.GetClusterResponse], error) {
-	return connect.NewResponse(&carillonv1.GetClusterResponse{Nodes: make([]*carillonv1.Node, 3)}), nil
+func (f *fake) GetCluster(context.Context, *carillonv1.GetClusterRequest,
+) (*carillonv1.GetClusterResponse, error) {
+	return &carillonv1.GetClusterResponse{Nodes: make([]*carillonv1.Node, 3)}, nil
 }
 
-func (f *fake) Claim(ctx context.Context, req *connect.Request[carillonv1.ClaimRequest],
-) (*connect.Response[carillonv1.ClaimResponse], error) {
+func (f *fake) Claim(ctx context.Context, req *carillonv1.ClaimRequest,
+) (*carillonv1.ClaimResponse, error) {
 	if f.faults.ignoreCancel {
 		ctx = context.WithoutCancel(ctx)
 	}
 	look := time.NewTicker(10 * time.Millisecond)
 	defer look.Stop()
-	end := time.Now().Add(req.Msg.GetWait().AsDuration())
+	end := time.Now().Add(req.GetWait().AsDuration())
 	for {
-		leases := f.take(req.Msg, time.Now())
+		leases := f.take(req, time.Now())
 		if len(leases) > 0 || time.Now().After(end) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			return connect.NewResponse(&carillonv1.ClaimResponse{Leases: leases}), f.lost()
+			return &carillonv1.ClaimResponse{Leases: leases}, f.lost()
 		}
 		select {
 		case <-look.C:
@@ -398,15 +399,15 @@ func (f *fake) lease(job *fakeJob) *carillonv1.Lease {
 	}
 }
 
-func (f *fake) Complete(_ context.Context, req *connect.Request[carillonv1.CompleteRequest],
-) (*connect.Response[carillonv1.CompleteResponse], error) {
+func (f *fake) Complete(_ context.Context, req *carillonv1.CompleteRequest,
+) (*carillonv1.CompleteResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	resp := &carillonv1.CompleteResponse{}
-	for _, item := range req.Msg.GetItems() {
+	for _, item := range req.GetItems() {
 		n, err := strconv.Atoi(item.GetLeaseToken())
 		if err != nil {
-			return nil, connect.NewError(connect.CodeInvalidArgument, err)
+			return nil, rpcerror.Wrap(connect.CodeInvalidArgument, err)
 		}
 		job := f.jobs[n]
 		if has(f.faults.rewake, job.n) && !job.completed {
@@ -416,19 +417,19 @@ func (f *fake) Complete(_ context.Context, req *connect.Request[carillonv1.Compl
 		resp.Results = append(resp.Results, &carillonv1.CompleteResult{ExecutionId: item.GetExecutionId(),
 			Result: &carillonv1.CompleteResult_State{State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED}})
 	}
-	return connect.NewResponse(resp), nil
+	return resp, nil
 }
 
-func (f *fake) WaitJob(_ context.Context, req *connect.Request[carillonv1.WaitJobRequest],
-) (*connect.Response[carillonv1.WaitJobResponse], error) {
-	end := time.Now().Add(req.Msg.GetWait().AsDuration())
+func (f *fake) WaitJob(_ context.Context, req *carillonv1.WaitJobRequest,
+) (*carillonv1.WaitJobResponse, error) {
+	end := time.Now().Add(req.GetWait().AsDuration())
 	for time.Now().Before(end) {
-		if state, ended := f.outcome(req.Msg.GetId()); ended {
-			return connect.NewResponse(&carillonv1.WaitJobResponse{Finished: true, Execution: &carillonv1.Execution{State: state}}), nil
+		if state, ended := f.outcome(req.GetId()); ended {
+			return &carillonv1.WaitJobResponse{Finished: true, Execution: &carillonv1.Execution{State: state}}, nil
 		}
 		time.Sleep(time.Millisecond)
 	}
-	return connect.NewResponse(&carillonv1.WaitJobResponse{}), nil
+	return &carillonv1.WaitJobResponse{}, nil
 }
 
 // outcome returns the final state of a one-shot job, if it has ended.

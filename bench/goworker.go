@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2/connecthttp"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -126,11 +126,11 @@ func (w *goWorkers) completed(res *carillonv1.CompleteResponse) {
 
 // witness is an HTTP client that intercepts the server's responses to completions.
 type witness struct {
-	next     connect.HTTPClient
+	next     connecthttp.HTTPClient
 	answered func(*carillonv1.CompleteResponse)
 }
 
-// Do implements connect.HTTPClient.
+// Do implements connecthttp.HTTPClient.
 func (w *witness) Do(req *http.Request) (*http.Response, error) {
 	res, err := w.next.Do(req)
 	completes := strings.HasSuffix(req.URL.Path, carillonv1connect.WorkerServiceCompleteProcedure) ||

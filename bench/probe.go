@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
 	"golang.org/x/sync/errgroup"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -85,17 +84,17 @@ func (p *prober) probe(ctx context.Context, k int, planned time.Time) {
 func (p *prober) call(ctx context.Context, k int) error {
 	if k%2 == 0 {
 		want := p.known[k/2%len(p.known)]
-		resp, err := p.api.jobs.GetJob(ctx, connect.NewRequest(want))
-		if err == nil && resp.Msg.GetJob().GetId() != want.GetId() {
-			err = fmt.Errorf("get job %s: the server returned job %s", want.GetId(), resp.Msg.GetJob().GetId())
+		resp, err := p.api.jobs.GetJob(ctx, want)
+		if err == nil && resp.GetJob().GetId() != want.GetId() {
+			err = fmt.Errorf("get job %s: the server returned job %s", want.GetId(), resp.GetJob().GetId())
 		}
 		return err
 	}
 	req := &carillonv1.CreateJobRequest{}
 	p.fresh.fill(req, k)
-	resp, err := p.api.jobs.CreateJob(ctx, connect.NewRequest(req))
+	resp, err := p.api.jobs.CreateJob(ctx, req)
 	if err == nil {
-		p.session.print.add(resp.Msg.GetTenant(), resp.Msg.GetId())
+		p.session.print.add(resp.GetTenant(), resp.GetId())
 	}
 	return err
 }

@@ -8,9 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -132,7 +133,7 @@ func (b *batch) insist(ctx context.Context, a *api, first, end int) error {
 // error is permanent.
 func (b *batch) send(ctx context.Context, a *api) error {
 	b.refusals = b.refusals[:0]
-	resp, err := a.jobs.BatchCreateJobs(ctx, connect.NewRequest(b.request))
+	resp, err := a.jobs.BatchCreateJobs(ctx, b.request)
 	if err != nil && worthRetrying(ctx, err) {
 		hint, hinted := retryHint(err)
 		for range b.numbers {
@@ -143,7 +144,7 @@ func (b *batch) send(ctx context.Context, a *api) error {
 	if err != nil {
 		return err
 	}
-	results := resp.Msg.GetResults()
+	results := resp.GetResults()
 	if len(results) != len(b.numbers) {
 		return fmt.Errorf("%d results for %d items", len(results), len(b.numbers))
 	}
@@ -196,10 +197,10 @@ func createEach(ctx context.Context, producers int, p *plan,
 // createOne creates one job with its own call, retrying temporary failures, and returns its ID.
 func createOne(ctx context.Context, a *api, c *creates, i int, req *carillonv1.CreateJobRequest) (id string, err error) {
 	for start := time.Now(); ; {
-		resp, err := a.jobs.CreateJob(ctx, connect.NewRequest(req))
+		resp, err := a.jobs.CreateJob(ctx, req)
 		if err == nil {
-			c.accepted(i, resp.Msg.GetTenant(), resp.Msg.GetId())
-			return resp.Msg.GetId(), nil
+			c.accepted(i, resp.GetTenant(), resp.GetId())
+			return resp.GetId(), nil
 		}
 		if !worthRetrying(ctx, err) || time.Since(start) > retryLimit {
 			return "", err
@@ -216,7 +217,7 @@ func worthRetrying(ctx context.Context, err error) bool {
 	if ctx.Err() != nil {
 		return false
 	}
-	return !connect.IsWireError(err) || retryableCode(connect.CodeOf(err).String())
+	return !rpcerror.IsResponse(err) || retryableCode(connect.CodeOf(err).String())
 }
 
 func retryableCode(code string) bool {
@@ -229,11 +230,9 @@ func retryHint(err error) (hint time.Duration, named bool) {
 	if !errors.As(err, &ce) {
 		return 0, false
 	}
-	for _, d := range ce.Details() {
-		if value, err := d.Value(); err == nil {
-			if h, ok := value.(*carillonv1.RetryHint); ok {
-				return h.GetRetryAfter().AsDuration(), true
-			}
+	for _, detail := range rpcerror.Details(ce) {
+		if h, ok := detail.(*carillonv1.RetryHint); ok {
+			return h.GetRetryAfter().AsDuration(), true
 		}
 	}
 	return 0, false

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -37,7 +37,7 @@ func runRead(ctx context.Context, s *session) ([]Result, error) {
 		return nil, err
 	}
 	queue := &carillonv1.Queue{Name: s.queuePrefix + "read"}
-	if _, err := s.admin.queues.CreateQueue(ctx, connect.NewRequest(&carillonv1.CreateQueueRequest{Queue: queue})); err != nil {
+	if _, err := s.admin.queues.CreateQueue(ctx, &carillonv1.CreateQueueRequest{Queue: queue}); err != nil {
 		return nil, fmt.Errorf("create queue %s: %w", queue.Name, err)
 	}
 	plain := newPlainAPI(s.endpoints.producer, readers)
@@ -63,15 +63,15 @@ func readings(known []*carillonv1.GetJobRequest, queue string) []reading {
 		{"any job", readJob(whichever, false)},
 		{"any job, stale", readJob(whichever, true)},
 		{"no such job", func(ctx context.Context, a *api, k int) error {
-			if _, err := a.jobs.GetJob(ctx, connect.NewRequest(none(k))); connect.CodeOf(err) != connect.CodeNotFound {
+			if _, err := a.jobs.GetJob(ctx, none(k)); connect.CodeOf(err) != connect.CodeNotFound {
 				return errors.Join(err, fmt.Errorf("get a missing job: the server returned %v", connect.CodeOf(err)))
 			}
 			return nil
 		}},
 		{"one queue's settings", func(ctx context.Context, a *api, _ int) error {
-			res, err := a.queues.GetQueue(ctx, connect.NewRequest(&carillonv1.GetQueueRequest{Name: queue}))
-			if err == nil && res.Msg.GetQueue().GetName() != queue {
-				err = fmt.Errorf("get queue %s: the server returned queue %s", queue, res.Msg.GetQueue().GetName())
+			res, err := a.queues.GetQueue(ctx, &carillonv1.GetQueueRequest{Name: queue})
+			if err == nil && res.GetQueue().GetName() != queue {
+				err = fmt.Errorf("get queue %s: the server returned queue %s", queue, res.GetQueue().GetName())
 			}
 			return err
 		}},
@@ -83,9 +83,9 @@ func readJob(pick func(k int) *carillonv1.GetJobRequest, stale bool) func(contex
 	return func(ctx context.Context, a *api, k int) error {
 		want := pick(k)
 		req := &carillonv1.GetJobRequest{Id: want.GetId(), Tenant: want.GetTenant(), Stale: stale}
-		res, err := a.jobs.GetJob(ctx, connect.NewRequest(req))
-		if err == nil && res.Msg.GetJob().GetId() != want.GetId() {
-			err = fmt.Errorf("get job %s: the server returned job %s", want.GetId(), res.Msg.GetJob().GetId())
+		res, err := a.jobs.GetJob(ctx, req)
+		if err == nil && res.GetJob().GetId() != want.GetId() {
+			err = fmt.Errorf("get job %s: the server returned job %s", want.GetId(), res.GetJob().GetId())
 		}
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -77,7 +77,7 @@ func withNewToken(ctx context.Context, admin endpoint, name string, grant *caril
 	e.token = "crl_" + base64.RawURLEncoding.EncodeToString(randomBytes(32)) // supplying the secret makes the call repeatable
 	request := &carillonv1.CreateTokenRequest{Name: name, Grants: []*carillonv1.Grant{grant}, Secret: e.token}
 	if err := untilAccepted(ctx, admin, func(a *api) error {
-		_, err := a.access.CreateToken(ctx, connect.NewRequest(request))
+		_, err := a.access.CreateToken(ctx, request)
 		return err
 	}); err != nil {
 		return e, fmt.Errorf("create token %s: %w", name, err)
@@ -86,7 +86,7 @@ func withNewToken(ctx context.Context, admin endpoint, name string, grant *caril
 		node := e
 		node.bases = []string{base}
 		if err := untilAccepted(ctx, node, func(a *api) error {
-			_, err := a.access.WhoAmI(ctx, connect.NewRequest(&carillonv1.WhoAmIRequest{}))
+			_, err := a.access.WhoAmI(ctx, &carillonv1.WhoAmIRequest{})
 			return err
 		}); err != nil {
 			return e, fmt.Errorf("use token %s at %s: %w", name, base, err)

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"time"
 
-	"connectrpc.com/connect"
 	"golang.org/x/sync/errgroup"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -196,11 +195,11 @@ func (s *session) disconnect() {
 
 // countNodes sets the number of nodes that the results report.
 func (s *session) countNodes(ctx context.Context) error {
-	resp, err := s.admin.cluster.GetCluster(ctx, connect.NewRequest(&carillonv1.GetClusterRequest{}))
+	resp, err := s.admin.cluster.GetCluster(ctx, &carillonv1.GetClusterRequest{})
 	if err != nil {
 		return fmt.Errorf("list the target's nodes: %w", err)
 	}
-	s.blank.Nodes = max(1, len(resp.Msg.GetNodes()))
+	s.blank.Nodes = max(1, len(resp.GetNodes()))
 	return nil
 }
 

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"connectrpc.com/connect"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -98,9 +97,9 @@ func (w *workers) claimLoop(ctx context.Context, loop int) error {
 
 func (w *workers) claim(ctx context.Context, req *carillonv1.ClaimRequest) ([]*carillonv1.Lease, error) {
 	for start := time.Now(); ; {
-		resp, err := w.api.workers.Claim(ctx, connect.NewRequest(req))
+		resp, err := w.api.workers.Claim(ctx, req)
 		if err == nil {
-			return resp.Msg.GetLeases(), nil
+			return resp.GetLeases(), nil
 		}
 		req.FirstTry = false
 		if ctx.Err() != nil {
@@ -144,7 +143,7 @@ func (w *workers) completeLoop(ctx context.Context) error {
 func (w *workers) complete(ctx context.Context, req *carillonv1.CompleteRequest, done []delivery) error {
 	for start := time.Now(); len(done) > 0; {
 		fillCompletions(req, done)
-		resp, err := w.api.workers.Complete(ctx, connect.NewRequest(req))
+		resp, err := w.api.workers.Complete(ctx, req)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -159,7 +158,7 @@ func (w *workers) complete(ctx context.Context, req *carillonv1.CompleteRequest,
 			continue
 		}
 		var again []delivery
-		if again, err = w.ledger.complete(done, resp.Msg.GetResults()); err != nil {
+		if again, err = w.ledger.complete(done, resp.GetResults()); err != nil {
 			return err
 		}
 		if len(again) > 0 {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

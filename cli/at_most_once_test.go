@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -22,21 +22,21 @@ func TestAnAtMostOnceJobIsSetShownAndExplained(t *testing.T) {
 	s.prints("", "jobs get charge -o json", exit.OK, `"atMostOnce": +true`)
 	s.Advance(time.Second)
 
-	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
+	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
 	claim := func(id string) *carillonv1.Lease {
-		res, err := workers.Claim(t.Context(), connect.NewRequest(&carillonv1.ClaimRequest{
+		res, err := workers.Claim(t.Context(), &carillonv1.ClaimRequest{
 			Worker: "w", ClaimId: id, Queues: []string{"default"}, Wait: durationpb.New(time.Minute),
-		}))
-		if err != nil || len(res.Msg.Leases) != 1 {
+		})
+		if err != nil || len(res.Leases) != 1 {
 			t.Fatalf("claimed %v, %v", res, err)
 		}
-		return res.Msg.Leases[0]
+		return res.Leases[0]
 	}
 	release := func(l *carillonv1.Lease, unstarted bool) {
-		_, err := workers.CompleteExecution(t.Context(), connect.NewRequest(&carillonv1.CompleteExecutionRequest{
+		_, err := workers.CompleteExecution(t.Context(), &carillonv1.CompleteExecutionRequest{
 			Id: l.ExecutionId, LeaseToken: l.LeaseToken,
 			Outcome: &carillonv1.CompleteExecutionRequest_Released{Released: &carillonv1.Released{Unstarted: unstarted}},
-		}))
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

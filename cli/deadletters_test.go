@@ -10,11 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -79,14 +80,12 @@ type endlessPurge struct {
 	carillonv1connect.UnimplementedExecutionServiceHandler
 }
 
-func (endlessPurge) PurgeDeadLetters(
-	context.Context, *connect.Request[carillonv1.PurgeDeadLettersRequest],
-) (*connect.Response[carillonv1.PurgeDeadLettersResponse], error) {
-	return connect.NewResponse(&carillonv1.PurgeDeadLettersResponse{Task: &carillonv1.Task{Id: "r", DoneCount: 7}}), nil
+func (endlessPurge) PurgeDeadLetters(context.Context, *carillonv1.PurgeDeadLettersRequest) (*carillonv1.PurgeDeadLettersResponse, error) {
+	return &carillonv1.PurgeDeadLettersResponse{Task: &carillonv1.Task{Id: "r", DoneCount: 7}}, nil
 }
 
 func (s endlessPurge) Do(req *http.Request) (*http.Response, error) {
-	_, handler := carillonv1connect.NewExecutionServiceHandler(s)
+	_, handler := testrpc.Service(carillonv1connect.RegisterExecutionServiceHandler, s)
 	out := httptest.NewRecorder()
 	handler.ServeHTTP(out, req)
 	return out.Result(), nil

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -32,7 +32,7 @@ const awkwardTenant, awkwardQueue, awkwardJob = "-t{1..2}", "-q{1..2}", "-j{1..2
 func newExplainScene(t *testing.T, opts ...clienttest.Option) explainScene {
 	server, transport := clienttest.Start(t, opts...), &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	workers := carillonv1connect.NewWorkerServiceClient(&http.Client{Transport: transport}, "http://"+strings.TrimPrefix(server.Addr, "http://"))
+	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(&http.Client{Transport: transport}, "http://"+strings.TrimPrefix(server.Addr, "http://")))
 	return explainScene{realServer{server, t}, workers}
 }
 
@@ -48,13 +48,13 @@ func (s explainScene) create(flags string) { s.do("jobs create --id JOB --queue 
 // claim makes a worker with one slot take an execution, for an hour.
 func (s explainScene) claim() *carillonv1.Lease {
 	s.t.Helper()
-	res, err := s.workers.Claim(s.t.Context(), connect.NewRequest(&carillonv1.ClaimRequest{
+	res, err := s.workers.Claim(s.t.Context(), &carillonv1.ClaimRequest{
 		Worker: "w", Queues: []string{awkwardQueue}, Lease: durationpb.New(time.Hour), Wait: durationpb.New(time.Minute),
-	}))
-	if err != nil || len(res.Msg.Leases) != 1 {
+	})
+	if err != nil || len(res.Leases) != 1 {
 		s.t.Fatalf("claim: %v, %v", res, err)
 	}
-	return res.Msg.Leases[0]
+	return res.Leases[0]
 }
 
 // attempt claims an execution and completes it, as a failure unless errorText is empty.
@@ -65,7 +65,7 @@ func (s explainScene) attempt(errorText string) {
 	if req.Outcome = (&carillonv1.CompleteExecutionRequest_Succeeded{Succeeded: &carillonv1.Succeeded{}}); errorText != "" {
 		req.Outcome = &carillonv1.CompleteExecutionRequest_Failed{Failed: &carillonv1.Failed{Error: errorText}}
 	}
-	if _, err := s.workers.CompleteExecution(s.t.Context(), connect.NewRequest(req)); err != nil {
+	if _, err := s.workers.CompleteExecution(s.t.Context(), req); err != nil {
 		s.t.Fatal(err)
 	}
 }

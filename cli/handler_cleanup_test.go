@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -21,14 +21,14 @@ func TestACleanupTimeoutIsSetShownAndSkipped(t *testing.T) {
 	s.prints("", "jobs update order --in 0s --cleanup-timeout 10m", exit.OK, `cleanup timeout +10m`)
 	s.prints("", "jobs get order -o json", exit.OK, `"cleanupTimeout": +"600s"`)
 	s.Advance(time.Second)
-	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
-	res, err := workers.Claim(t.Context(), connect.NewRequest(&carillonv1.ClaimRequest{
+	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	res, err := workers.Claim(t.Context(), &carillonv1.ClaimRequest{
 		Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(time.Minute),
-	}))
-	if err != nil || len(res.Msg.Leases) != 1 {
+	})
+	if err != nil || len(res.Leases) != 1 {
 		t.Fatalf("claimed %v, %v", res, err)
 	}
-	id := res.Msg.Leases[0].ExecutionId
+	id := res.Leases[0].ExecutionId
 	s.prints("", "executions cancel "+id, exit.OK, "cleanup ends by", `cancel +requested`)
 	s.prints("", "executions get -o json "+id, exit.OK, "cleanupDeadline")
 	s.prints("", "executions journal "+id, exit.OK, "cancellation")

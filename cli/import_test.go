@@ -15,12 +15,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -112,14 +113,14 @@ type slowIntake struct {
 }
 
 func (s *slowIntake) BatchCreateJobs(
-	_ context.Context, req *connect.Request[carillonv1.BatchCreateJobsRequest],
-) (*connect.Response[carillonv1.BatchCreateJobsResponse], error) {
+	_ context.Context, req *carillonv1.BatchCreateJobsRequest,
+) (*carillonv1.BatchCreateJobsResponse, error) {
 	time.Sleep(6 * time.Second)
 	s.calls++
 	res := new(carillonv1.BatchCreateJobsResponse)
-	for i := range req.Msg.GetItems() {
+	for i := range req.GetItems() {
 		result := new(carillonv1.BatchCreateJobsResult)
-		if s.calls == 1 || s.calls == 2 && i >= len(req.Msg.GetItems())/2 {
+		if s.calls == 1 || s.calls == 2 && i >= len(req.GetItems())/2 {
 			full := &carillonv1.ItemError{Code: "resource_exhausted", Message: "full", RetryAfter: durationpb.New(0)}
 			result.Result = &carillonv1.BatchCreateJobsResult_Error{Error: full}
 		} else {
@@ -127,12 +128,12 @@ func (s *slowIntake) BatchCreateJobs(
 		}
 		res.Results = append(res.Results, result)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // Do serves a request in the caller's goroutine.
 func (s *slowIntake) Do(req *http.Request) (*http.Response, error) {
-	_, handler := carillonv1connect.NewJobServiceHandler(s)
+	_, handler := testrpc.Service(carillonv1connect.RegisterJobServiceHandler, s)
 	out := httptest.NewRecorder()
 	handler.ServeHTTP(out, req.Clone(req.Context()))
 	return out.Result(), nil

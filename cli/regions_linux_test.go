@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -12,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
@@ -45,12 +44,12 @@ func (n *failoverNode) FailOver(_ context.Context, req *carillonv1.FailOverReque
 	defer n.mu.Unlock()
 	switch {
 	case req.To != n.region:
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("this node is in "+n.region))
+		return nil, connect.NewError(connect.CodeFailedPrecondition, "this node is in "+n.region)
 	case !req.DryRun && req.PlanId != n.planID():
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("the plan has changed"))
+		return nil, connect.NewError(connect.CodeFailedPrecondition, "the plan has changed")
 	case n.restarting:
 		n.restarting = false
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("restarting"))
+		return nil, connect.NewError(connect.CodeUnavailable, "restarting")
 	case !req.DryRun:
 		n.phase, n.restarting = n.phase+1, true
 	}

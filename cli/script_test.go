@@ -15,7 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"github.com/cockroachdb/datadriven"
 	"github.com/urfave/cli/v2"
 	"go.uber.org/goleak"
@@ -138,7 +139,7 @@ func hint(d time.Duration) *carillonv1.RetryHint {
 type invocation struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
-	transport      connect.HTTPClient
+	transport      connecthttp.HTTPClient
 }
 
 func (i *invocation) run(ctx context.Context, args []string) int {

@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -26,24 +26,24 @@ import (
 // failAll fails the ready executions of a queue in a handler named after it. Those whose job has "dead" in its id are not retried.
 func (s realServer) failAll(queue string) {
 	s.t.Helper()
-	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
+	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
 	for {
 		claim := &v1.ClaimRequest{Worker: "w", Queues: []string{queue}, MaxExecutions: 100}
-		res, err := workers.Claim(s.t.Context(), connect.NewRequest(claim))
+		res, err := workers.Claim(s.t.Context(), claim)
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		if len(res.Msg.Leases) == 0 {
+		if len(res.Leases) == 0 {
 			return
 		}
-		for _, l := range res.Msg.Leases {
+		for _, l := range res.Leases {
 			failed := &v1.Failed{
 				Error: "no " + queue, ErrorType: "KeyError", ErrorLocation: queue + ".py:7", NonRetryable: strings.Contains(l.JobId, "dead"),
 				RetryAfter: durationpb.New(24 * time.Hour),
 			}
-			_, err := workers.CompleteExecution(s.t.Context(), connect.NewRequest(&v1.CompleteExecutionRequest{
+			_, err := workers.CompleteExecution(s.t.Context(), &v1.CompleteExecutionRequest{
 				Id: l.ExecutionId, LeaseToken: l.LeaseToken, Outcome: &v1.CompleteExecutionRequest_Failed{Failed: failed},
-			}))
+			})
 			if err != nil {
 				s.t.Fatal(err)
 			}

@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -17,18 +17,18 @@ import (
 // failHead fails the next execution of the queue "ledger" permanently, and returns its id.
 func (s realServer) failHead(wantJob string) string {
 	s.t.Helper()
-	ctx, api := s.t.Context(), carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
-	res, err := api.Claim(ctx, connect.NewRequest(&carillonv1.ClaimRequest{
+	ctx, api := s.t.Context(), carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
+	res, err := api.Claim(ctx, &carillonv1.ClaimRequest{
 		Worker: "w", Queues: []string{"ledger"}, MaxExecutions: 1, Wait: durationpb.New(30 * time.Second),
-	}))
-	if err != nil || len(res.Msg.Leases) != 1 || res.Msg.Leases[0].JobId != wantJob {
+	})
+	if err != nil || len(res.Leases) != 1 || res.Leases[0].JobId != wantJob {
 		s.t.Fatalf("claimed %v, %v; want %s", res, err, wantJob)
 	}
-	lease := res.Msg.Leases[0]
-	if _, err := api.CompleteExecution(ctx, connect.NewRequest(&carillonv1.CompleteExecutionRequest{
+	lease := res.Leases[0]
+	if _, err := api.CompleteExecution(ctx, &carillonv1.CompleteExecutionRequest{
 		Id: lease.ExecutionId, LeaseToken: lease.LeaseToken,
 		Outcome: &carillonv1.CompleteExecutionRequest_Failed{Failed: &carillonv1.Failed{NonRetryable: true}},
-	})); err != nil {
+	}); err != nil {
 		s.t.Fatal(err)
 	}
 	return lease.ExecutionId

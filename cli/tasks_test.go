@@ -11,10 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -92,15 +91,13 @@ type stalledDelete struct {
 	interrupt func()
 }
 
-func (s stalledDelete) DeleteJobs(
-	ctx context.Context, req *connect.Request[carillonv1.DeleteJobsRequest],
-) (*connect.Response[carillonv1.DeleteJobsResponse], error) {
-	if s.polls <- req.Msg.RequestId; len(s.polls) > 1 {
+func (s stalledDelete) DeleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequest) (*carillonv1.DeleteJobsResponse, error) {
+	if s.polls <- req.RequestId; len(s.polls) > 1 {
 		s.interrupt()
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return connect.NewResponse(&carillonv1.DeleteJobsResponse{Task: &carillonv1.Task{Id: req.Msg.RequestId, DoneCount: 5, SeenCount: 7}}), nil
+	return &carillonv1.DeleteJobsResponse{Task: &carillonv1.Task{Id: req.RequestId, DoneCount: 5, SeenCount: 7}}, nil
 }
 
 func TestAnInterruptedFilterTaskShowsProgressAndHowToResume(t *testing.T) {
@@ -108,7 +105,7 @@ func TestAnInterruptedFilterTaskShowsProgressAndHowToResume(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	service := stalledDelete{polls: make(chan string, 2), interrupt: interrupt}
-	_, handler := carillonv1connect.NewBacklogServiceHandler(service)
+	_, handler := testrpc.Service(carillonv1connect.RegisterBacklogServiceHandler, service)
 	server := httptest.NewUnstartedServer(handler)
 	server.Config.Protocols = new(http.Protocols)
 	server.Config.Protocols.SetUnencryptedHTTP2(true)

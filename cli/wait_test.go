@@ -12,12 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -151,7 +151,7 @@ func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
 func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
 	unsetenv(t, "CARILLON_TENANT")
 	knownFrom := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	server := httptest.NewUnstartedServer(connect.NewUnaryHandlerSimple(carillonv1connect.ActivityServiceListFailuresProcedure,
+	server := httptest.NewUnstartedServer(testrpc.Unary(carillonv1connect.ActivityServiceListFailuresProcedure,
 		func(context.Context, *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
 			f := &carillonv1.Failure{Time: timestamppb.New(knownFrom.Add(time.Hour))}
 			return &carillonv1.ListFailuresResponse{Failures: []*carillonv1.Failure{f, f}, KnownFrom: timestamppb.New(knownFrom)}, nil

@@ -11,7 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -46,7 +47,7 @@ func failingCreates(ambiguous, firstAsItem, laterAsItem bool) client.Option {
 		}
 		w := httptest.NewRecorder()
 		if !isBatch || !asItem {
-			err := connect.NewErrorWriter().Write(w, r, failed)
+			err := connecthttp.NewErrorWriter().Write(w, r, failed)
 			return w.Result(), err
 		}
 		w.Header().Set("Content-Type", "application/proto")

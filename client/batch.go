@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -10,7 +10,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
@@ -56,7 +56,7 @@ var (
 	untimed = policy{try: math.MaxInt64}
 )
 
-type method[Req, Res any] = func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
+type method[Req, Res any] = func(context.Context, *Req) (*Res, error)
 
 // unary makes a call and retries it as p allows. It stops when it has a response, when
 // ctx or the default timeout expires, or when an overloaded server has used up the
@@ -88,18 +88,19 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 			if interruptions > 0 && idempotent && !p.isLengthy() {
 				send = monitored(c.monitors[at], call)
 			}
-			res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[at]), p.try, send, req)
-			if err == nil {
-				c.follow(ctx, at, res.Header(), res.Msg)
-				if p.prefersMajority && isIsolated(res.Header()) {
+			var res response[Res]
+			if res, failed = try(transport.WithEndpoint(ctx, c.endpoints.URLs[at]), p.try, send, req); failed == nil {
+				c.follow(ctx, at, res.header, res.message)
+				if p.prefersMajority && isIsolated(res.header) {
 					res = cmp.Or(askMajority(ctx, c, at, call, req), res)
 				}
-				c.report(warning.Read(res.Header()))
-				noteStaleness(ctx, req, res.Header())
-				return res.Msg, nil
+				c.report(warning.Read(res.header))
+				noteStaleness(ctx, req, res.header)
+				return res.message, nil
 			}
-			noteStalenessOfError(ctx, req, err)
-			failed = newError(err)
+			if failed.Code == connect.CodeNotFound { // the only error that describes data
+				noteStaleness(ctx, req, res.header)
+			}
 		}
 		failed = earlier.correct(failed)
 		earlier.record(failed)
@@ -155,18 +156,18 @@ func unaryWaiting[Req, Res any](ctx context.Context, c *Client, wait time.Durati
 }
 
 // askMajority tries a read once at each of the other endpoints, and returns the first
-// response from a node that is not isolated, or nil.
-func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, call method[Req, Res], req *Req) *connect.Response[Res] {
+// response from a node that is not isolated, or the zero response.
+func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, call method[Req, Res], req *Req) response[Res] {
 	message := any(req).(proto.Message)
 	for at, url := range c.endpoints.URLs {
 		if uint32(at) == except || callspec.ForRequest(message).Needs(message, c.revisions[at].Known()).Revision > 0 {
 			continue
 		}
-		if res, err := try(transport.WithEndpoint(ctx, url), majorityTimeout, call, req); err == nil && !isIsolated(res.Header()) {
+		if res, failed := try(transport.WithEndpoint(ctx, url), majorityTimeout, call, req); failed == nil && !isIsolated(res.header) {
 			return res
 		}
 	}
-	return nil
+	return response[Res]{}
 }
 
 // reroute changes the endpoint or the connection after a failed try, if that may help.
@@ -188,15 +189,30 @@ func (c *Client) reroute(at uint32, failed *Error) {
 }
 
 func monitored[Req, Res any](m *failover.Monitor, call method[Req, Res]) method[Req, Res] {
-	return func(ctx context.Context, req *connect.Request[Req]) (*connect.Response[Res], error) {
-		return failover.Watch(ctx, m, func(ctx context.Context) (*connect.Response[Res], error) { return call(ctx, req) })
+	return func(ctx context.Context, req *Req) (*Res, error) {
+		return failover.Watch(ctx, m, func(ctx context.Context) (*Res, error) { return call(ctx, req) })
 	}
 }
 
-func try[Req, Res any](ctx context.Context, limit time.Duration, call method[Req, Res], req *Req) (*connect.Response[Res], error) {
+// response is the result of one try. A failed try has only the header.
+type response[Res any] struct {
+	message *Res
+	header  *connect.Header
+}
+
+func try[Req, Res any](ctx context.Context, limit time.Duration, call method[Req, Res], req *Req) (response[Res], *Error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return call(ctx, connect.NewRequest(req))
+	ctx, info := connect.NewClientContext(ctx)
+	message, err := call(ctx, req)
+	res := response[Res]{message, info.ResponseHeader()}
+	if err == nil {
+		return res, nil
+	}
+	failed := newError(err)
+	failed.fromServer = transport.IsFromServer(err, info)
+	failed.isolated = failed.fromServer && isIsolated(res.header)
+	return res, failed
 }
 
 // beforeRetry waits until the next try is due, or returns the call's error if there will be none. A budgeted retry needs a token

@@ -15,9 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
-	"google.golang.org/protobuf/types/known/emptypb"
-	"google.golang.org/protobuf/types/known/wrapperspb"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/merge"
@@ -51,6 +50,7 @@ type Client struct {
 	// orderedKeys is whether the response to the latest batch of creates allowed ordered keys.
 	orderedKeys atomic.Bool
 
+	rpc        *connect.Client
 	jobs       carillonv1connect.JobServiceClient
 	workers    carillonv1connect.WorkerServiceClient
 	exchanges  carillonv1connect.ExchangeServiceClient
@@ -76,8 +76,6 @@ type Client struct {
 	splits     carillonv1connect.SplitServiceClient
 	regions    carillonv1connect.RegionServiceClient
 
-	checkHealth method[emptypb.Empty, wrapperspb.Int32Value]
-
 	// closed is cancelled by Close, which aborts batched creates and probes.
 	closed context.Context
 	close  context.CancelFunc
@@ -89,7 +87,7 @@ type Client struct {
 }
 
 type options struct {
-	transport connect.HTTPClient
+	transport connecthttp.HTTPClient
 	timeout   time.Duration
 	logger    *slog.Logger
 	merge     bool
@@ -113,7 +111,7 @@ type Option func(*options)
 //
 // The default transport uses HTTP/2, or HTTP/1.1 where a reverse proxy requires it, and
 // follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
-func WithTransport(t connect.HTTPClient) Option { return func(o *options) { o.transport = t } }
+func WithTransport(t connecthttp.HTTPClient) Option { return func(o *options) { o.transport = t } }
 
 // WithTLS sets the TLS configuration for https addresses, such as the authorities to
 // trust and a client certificate, and makes https the default for addresses without a
@@ -188,42 +186,40 @@ func New(address string, opts ...Option) (*Client, error) {
 	return c, nil
 }
 
-func (c *Client) connect(doer connect.HTTPClient) {
+func (c *Client) connect(doer connecthttp.HTTPClient) {
 	// transport.EndpointDoer replaces this placeholder host on each try.
-	const base = "http://carillon"
-	opts := connect.WithClientOptions(
-		connect.WithCodec(codec.Proto{}),
+	c.rpc = connect.NewClient(connecthttp.NewTransport(doer, "http://carillon",
+		connecthttp.WithCodecs(codec.Proto{}),
 		// Payloads are small or opaque and the network is usually local, so gzip costs
 		// more than it saves.
-		connect.WithAcceptCompression("gzip", nil, nil),
-		connect.WithReadMaxBytes(maxResponseBytes),
-	)
-	c.jobs = carillonv1connect.NewJobServiceClient(doer, base, opts)
-	c.workers = carillonv1connect.NewWorkerServiceClient(doer, base, opts)
-	c.exchanges = carillonv1connect.NewExchangeServiceClient(doer, base, opts)
-	c.steps = carillonv1connect.NewStepServiceClient(doer, base, opts)
-	c.journals = carillonv1connect.NewJournalServiceClient(doer, base, opts)
-	c.executions = carillonv1connect.NewExecutionServiceClient(doer, base, opts)
-	c.queues = carillonv1connect.NewQueueServiceClient(doer, base, opts)
-	c.scaling = carillonv1connect.NewScalingServiceClient(doer, base, opts)
-	c.tenants = carillonv1connect.NewTenantServiceClient(doer, base, opts)
-	c.pauses = carillonv1connect.NewPauseServiceClient(doer, base, opts)
-	c.cluster = carillonv1connect.NewClusterServiceClient(doer, base, opts)
-	c.schedules = carillonv1connect.NewScheduleServiceClient(doer, base, opts)
-	c.access = carillonv1connect.NewAccessServiceClient(doer, base, opts)
-	c.audit = carillonv1connect.NewAuditServiceClient(doer, base, opts)
-	c.backlog = carillonv1connect.NewBacklogServiceClient(doer, base, opts)
-	c.activity = carillonv1connect.NewActivityServiceClient(doer, base, opts)
-	c.events = carillonv1connect.NewEventServiceClient(doer, base, opts)
-	c.backups = carillonv1connect.NewBackupServiceClient(doer, base, opts)
-	c.restores = carillonv1connect.NewRestoreServiceClient(doer, base, opts)
-	c.reconciler = carillonv1connect.NewReconcileServiceClient(doer, base, opts)
-	c.repairs = carillonv1connect.NewRepairServiceClient(doer, base, opts)
-	c.undeletes = carillonv1connect.NewUndeleteServiceClient(doer, base, opts)
-	c.splits = carillonv1connect.NewSplitServiceClient(doer, base, opts)
-	c.regions = carillonv1connect.NewRegionServiceClient(doer, base, opts)
+		connecthttp.WithCompressors(),
+		connecthttp.WithReadMaxBytes(maxResponseBytes),
+	))
+	c.jobs = carillonv1connect.NewJobServiceClient(c.rpc)
+	c.workers = carillonv1connect.NewWorkerServiceClient(c.rpc)
+	c.exchanges = carillonv1connect.NewExchangeServiceClient(c.rpc)
+	c.steps = carillonv1connect.NewStepServiceClient(c.rpc)
+	c.journals = carillonv1connect.NewJournalServiceClient(c.rpc)
+	c.executions = carillonv1connect.NewExecutionServiceClient(c.rpc)
+	c.queues = carillonv1connect.NewQueueServiceClient(c.rpc)
+	c.scaling = carillonv1connect.NewScalingServiceClient(c.rpc)
+	c.tenants = carillonv1connect.NewTenantServiceClient(c.rpc)
+	c.pauses = carillonv1connect.NewPauseServiceClient(c.rpc)
+	c.cluster = carillonv1connect.NewClusterServiceClient(c.rpc)
+	c.schedules = carillonv1connect.NewScheduleServiceClient(c.rpc)
+	c.access = carillonv1connect.NewAccessServiceClient(c.rpc)
+	c.audit = carillonv1connect.NewAuditServiceClient(c.rpc)
+	c.backlog = carillonv1connect.NewBacklogServiceClient(c.rpc)
+	c.activity = carillonv1connect.NewActivityServiceClient(c.rpc)
+	c.events = carillonv1connect.NewEventServiceClient(c.rpc)
+	c.backups = carillonv1connect.NewBackupServiceClient(c.rpc)
+	c.restores = carillonv1connect.NewRestoreServiceClient(c.rpc)
+	c.reconciler = carillonv1connect.NewReconcileServiceClient(c.rpc)
+	c.repairs = carillonv1connect.NewRepairServiceClient(c.rpc)
+	c.undeletes = carillonv1connect.NewUndeleteServiceClient(c.rpc)
+	c.splits = carillonv1connect.NewSplitServiceClient(c.rpc)
+	c.regions = carillonv1connect.NewRegionServiceClient(c.rpc)
 
-	c.checkHealth = connect.NewClient[emptypb.Empty, wrapperspb.Int32Value](doer, base+healthProcedure, opts).CallUnary
 	c.prober = failover.Prober{Endpoints: c.endpoints, Check: c.check, Probe: c.probe, Role: c.fetchRole}
 	c.leader = failover.NewLeaderFinder(c.prober, c.spawn)
 	c.spreader, c.directory = failover.NewSpreader(c.prober, c.spawn), failover.NewDirectory(c.prober, c.spawn)

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -114,9 +114,7 @@ func (c *Client) create(ctx context.Context, req *carillonv1.CreateJobRequest) (
 	}
 }
 
-func (c *Client) createOne(
-	ctx context.Context, p policy, req *carillonv1.CreateJobRequest,
-) (*carillonv1.JobReceipt, error) {
+func (c *Client) createOne(ctx context.Context, p policy, req *carillonv1.CreateJobRequest) (*carillonv1.JobReceipt, error) {
 	res, err := unary(ctx, c, p, c.jobs.CreateJob, req)
 	if err != nil {
 		return nil, err

@@ -5,11 +5,12 @@ import (
 	"errors"
 	"fmt"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/client/internal/ownkey"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -66,7 +67,7 @@ func refuseOwnKey(ctx context.Context, receipt *carillonv1.JobReceipt) error {
 	if receipt.GetTenant() != own.Tenant || receipt.GetId() != own.ID {
 		return nil
 	}
-	return notSent(connect.NewError(connect.CodeFailedPrecondition, own.Refusal()))
+	return notSent(rpcerror.Wrap(connect.CodeFailedPrecondition, own.Refusal()))
 }
 
 // RunningJob implements ownkey.Scope.

@@ -11,10 +11,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -34,7 +35,7 @@ func (n *creatingNode) create(ctx context.Context, req *carillonv1.CreateJobRequ
 	n.creates = append(n.creates, req)
 	if n.rollsBack && len(n.creates) == 1 {
 		n.revision = 4
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("lost"))
+		return nil, connect.NewError(connect.CodeUnavailable, "lost")
 	}
 	res := &carillonv1.CreateJobResponse{Id: req.Job.Id, Incarnation: 1}
 	if req.Wait != nil {
@@ -48,13 +49,13 @@ func (n *creatingNode) Do(r *http.Request) (*http.Response, error) {
 	var handler http.Handler
 	switch r.URL.Path {
 	case carillonv1connect.ClusterServiceGetClockProcedure:
-		handler = connect.NewUnaryHandlerSimple(r.URL.Path,
+		handler = testrpc.Unary(r.URL.Path,
 			func(context.Context, *carillonv1.GetClockRequest) (*carillonv1.GetClockResponse, error) {
 				return &carillonv1.GetClockResponse{ApiRevision: n.revision}, nil
 			})
 	case carillonv1connect.JobServiceCreateJobProcedure:
 		n.methods = append(n.methods, path.Base(r.URL.Path))
-		handler = connect.NewUnaryHandlerSimple(r.URL.Path, n.create)
+		handler = testrpc.Unary(r.URL.Path, n.create)
 	case carillonv1connect.ActivityServiceWaitJobProcedure:
 		n.methods = append(n.methods, path.Base(r.URL.Path))
 		return n.slowJob.Do(r)
@@ -125,7 +126,7 @@ func TestCreateAndWaitReturnsTheReceiptWhenTheWaitFails(t *testing.T) {
 		}
 
 		n.refuse = func(string, time.Duration) error {
-			return connect.NewError(connect.CodePermissionDenied, errors.New("no"))
+			return connect.NewError(connect.CodePermissionDenied, "no")
 		}
 		receipt, _, err = c.CreateAndWait(t.Context(), req)
 		failed, ok := errors.AsType[*client.Error](err)

@@ -6,7 +6,9 @@ import (
 	"syscall"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 )
 
 func TestAResetConnectionIsUnavailableRatherThanCanceled(t *testing.T) {
@@ -15,7 +17,7 @@ func TestAResetConnectionIsUnavailableRatherThanCanceled(t *testing.T) {
 		&net.OpError{Op: "write", Err: syscall.EPIPE}:     connect.CodeUnavailable,
 		context.Canceled: connect.CodeCanceled,
 	} {
-		if got := newError(connect.NewError(connect.CodeCanceled, cause)).Code; got != want {
+		if got := newError(rpcerror.Wrap(connect.CodeCanceled, cause)).Code; got != want {
 			t.Errorf("%v has the code %v, want %v", cause, got, want)
 		}
 	}

@@ -8,9 +8,10 @@ import (
 	"syscall"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -161,7 +162,7 @@ func (e *Error) Unwrap() error { return e.cause }
 
 // newError converts the error of a Connect call to an *Error.
 func newError(err error) *Error {
-	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err, fromServer: connect.IsWireError(err)}
+	e := &Error{Code: connect.CodeOf(err), Message: err.Error(), cause: err}
 	e.NotApplied = transport.IsDialError(err) || errors.Is(err, transport.ErrTooLarge)
 	if why := transport.ExplainTLS(err); why != "" {
 		e.Code, e.Message, e.NotApplied, e.kind = connect.CodeUnavailable, why, true, ErrTLS
@@ -180,15 +181,9 @@ func newError(err error) *Error {
 	if e.Code == connect.CodeCanceled && (errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)) {
 		e.Code = connect.CodeUnavailable // Connect reports a broken connection as a server would see it
 	}
-	e.Message, e.isolated = connectErr.Message(), e.fromServer && isIsolated(connectErr.Meta())
-	for _, detail := range connectErr.Details() {
-		value, err := detail.Value()
-		if err != nil {
-			// Ignore details added by a newer server; the code and message still
-			// apply.
-			continue
-		}
-		switch d := value.(type) {
+	e.Message = connectErr.Message()
+	for _, detail := range rpcerror.Details(connectErr) {
+		switch d := detail.(type) {
 		case *carillonv1.FieldViolation:
 			e.Violations = append(e.Violations, Violation{Field: d.GetField(), Description: d.GetDescription()})
 		case *carillonv1.IdempotencyConflict:

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -21,26 +21,20 @@ type Event = carillonv1.Event
 // req.Wait it makes one long poll. It returns [ErrCursorExpired] if events after the
 // cursor are no longer kept. To follow the stream with a durable checkpoint, use a
 // [Consumer].
-func (c *Client) ReadEvents(
-	ctx context.Context, req *carillonv1.ReadEventsRequest,
-) (*carillonv1.ReadEventsResponse, error) {
+func (c *Client) ReadEvents(ctx context.Context, req *carillonv1.ReadEventsRequest) (*carillonv1.ReadEventsResponse, error) {
 	res, err := unaryWaiting(ctx, c, req.GetWait().AsDuration(), c.events.ReadEvents, req)
 	return res, ofCursor(err)
 }
 
 // CreateEventConsumer creates a named consumer, or returns the existing one if it has
 // the same filter. It returns [ErrAlreadyExists] if the filter differs.
-func (c *Client) CreateEventConsumer(
-	ctx context.Context, req *carillonv1.CreateEventConsumerRequest,
-) (*carillonv1.EventConsumer, error) {
+func (c *Client) CreateEventConsumer(ctx context.Context, req *carillonv1.CreateEventConsumerRequest) (*carillonv1.EventConsumer, error) {
 	res, err := unary(ctx, c, standard, c.events.CreateEventConsumer, req)
 	return res.GetConsumer(), ofCursor(err)
 }
 
 // GetEventConsumer returns a consumer with its checkpoint and lag.
-func (c *Client) GetEventConsumer(
-	ctx context.Context, req *carillonv1.GetEventConsumerRequest,
-) (*carillonv1.EventConsumer, error) {
+func (c *Client) GetEventConsumer(ctx context.Context, req *carillonv1.GetEventConsumerRequest) (*carillonv1.EventConsumer, error) {
 	res, err := unary(ctx, c, standard, c.events.GetEventConsumer, req)
 	return res.GetConsumer(), err
 }
@@ -54,18 +48,14 @@ func (c *Client) ListEventConsumers(
 
 // CommitEventConsumer stores a consumer's checkpoint. It returns [ErrVersionConflict]
 // if the consumer was reset, or committed by someone else, since req.ExpectedVersion.
-func (c *Client) CommitEventConsumer(
-	ctx context.Context, req *carillonv1.CommitEventConsumerRequest,
-) (*carillonv1.EventConsumer, error) {
+func (c *Client) CommitEventConsumer(ctx context.Context, req *carillonv1.CommitEventConsumerRequest) (*carillonv1.EventConsumer, error) {
 	res, err := unary(ctx, c, standard, c.events.CommitEventConsumer, req)
 	return res.GetConsumer(), ofCursor(err)
 }
 
 // ResetEventConsumer moves a consumer's checkpoint, to replay or to skip events. A
 // running [Consumer] follows within a few seconds.
-func (c *Client) ResetEventConsumer(
-	ctx context.Context, req *carillonv1.ResetEventConsumerRequest,
-) (*carillonv1.EventConsumer, error) {
+func (c *Client) ResetEventConsumer(ctx context.Context, req *carillonv1.ResetEventConsumerRequest) (*carillonv1.EventConsumer, error) {
 	res, err := unary(ctx, c, standard, c.events.ResetEventConsumer, req)
 	return res.GetConsumer(), ofCursor(err)
 }

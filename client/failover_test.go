@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -14,7 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -45,7 +45,7 @@ func leaderlessNode(req *http.Request) (*http.Response, error) {
 		return respond(&carillonv1.GetClockResponse{})
 	}
 	out := httptest.NewRecorder()
-	err := connect.NewErrorWriter().Write(out, req, connect.NewError(connect.CodeUnavailable, errors.New("no leader")))
+	err := connecthttp.NewErrorWriter().Write(out, req, connect.NewError(connect.CodeUnavailable, "no leader"))
 	return out.Result(), err
 }
 

@@ -2,10 +2,10 @@ package client
 
 import (
 	"context"
-	"net/http"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
@@ -14,7 +14,7 @@ import (
 )
 
 // isIsolated reports whether a response is from a node that cannot reach a majority.
-func isIsolated(h http.Header) bool { return h.Get("Carillon-Isolated") == "true" }
+func isIsolated(h *connect.Header) bool { return h.Get("Carillon-Isolated") == "true" }
 
 // The gRPC health check's messages are encoded like Empty and Int32Value. Using those
 // keeps this package from registering a second copy of that schema in the program.
@@ -23,31 +23,36 @@ const (
 	notServing      = 2
 )
 
+func (c *Client) checkHealth(ctx context.Context, req *emptypb.Empty) (*wrapperspb.Int32Value, error) {
+	status := new(wrapperspb.Int32Value)
+	return status, c.rpc.CallUnary(ctx, connect.Spec{StreamType: connect.StreamTypeUnary, Procedure: healthProcedure}, req, status)
+}
+
 // check calls a node's health service. That is neither rate limited nor traced, so
 // every idle worker can do it often.
 func (c *Client) check(ctx context.Context, index uint32) failover.Health {
-	res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
-	if err == nil && res.Msg.GetValue() == notServing {
+	res, failed := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
+	if failed == nil && res.message.GetValue() == notServing {
 		return min(failover.Degraded, healthOf(res, nil))
 	}
-	return healthOf(res, err)
+	return healthOf(res, failed)
 }
 
 // fetchRole asks a node's health service who leads.
 func (c *Client) fetchRole(ctx context.Context, index uint32) failover.Role {
-	res, err := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
-	if err != nil {
+	res, failed := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), probeTimeout, c.checkHealth, &emptypb.Empty{})
+	if failed != nil {
 		return failover.Role{}
 	}
-	role := failover.Role{Hint: leaderhint.Read(res.Header())}
-	if res.Msg.GetValue() != notServing && !isIsolated(res.Header()) {
-		role.Home = res.Header().Get(leaderhint.HomeHeader)
+	role := failover.Role{Hint: leaderhint.Read(res.header)}
+	if res.message.GetValue() != notServing && !isIsolated(res.header) {
+		role.Home = res.header.Get(leaderhint.HomeHeader)
 	}
 	return role
 }
 
 // follow acts on what a successful response from an endpoint says about the leaders and the node's health.
-func (c *Client) follow(ctx context.Context, at uint32, header http.Header, res any) {
+func (c *Client) follow(ctx context.Context, at uint32, header *connect.Header, res any) {
 	hint := leaderhint.Read(header)
 	c.leader.Observe(at, hint)
 	if isIsolated(header) || hasUnavailableItem(res) {
@@ -75,11 +80,11 @@ func (c *Client) probe(ctx context.Context, index uint32) failover.Health {
 	return c.check(ctx, index)
 }
 
-func healthOf[Res any](res *connect.Response[Res], err error) failover.Health {
+func healthOf[Res any](res response[Res], failed *Error) failover.Health {
 	switch {
-	case err == nil && isIsolated(res.Header()), err != nil && newError(err).isolated:
+	case failed == nil && isIsolated(res.header), failed != nil && failed.isolated:
 		return failover.Isolated
-	case err != nil && newError(err).shouldFailOver():
+	case failed != nil && failed.shouldFailOver():
 		return failover.Unreachable
 	}
 	return failover.Healthy

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	"github.com/carillon-scheduler/carillon/client/internal/failover"

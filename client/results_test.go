@@ -10,11 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -58,11 +59,11 @@ func (j *slowJob) poll(ctx context.Context, host string, wait time.Duration) (*c
 func (j *slowJob) Do(r *http.Request) (*http.Response, error) {
 	mux := http.NewServeMux()
 	const waitJob, getExecution = carillonv1connect.ActivityServiceWaitJobProcedure, carillonv1connect.ExecutionServiceGetExecutionProcedure
-	mux.Handle(waitJob, connect.NewUnaryHandlerSimple(waitJob,
+	mux.Handle(waitJob, testrpc.Unary(waitJob,
 		func(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {
 			if !j.reusedAt.IsZero() && time.Now().After(j.reusedAt) {
 				if req.Incarnation == 1 {
-					return nil, connect.NewError(connect.CodeNotFound, errors.New("another job has the id"))
+					return nil, connect.NewError(connect.CodeNotFound, "another job has the id")
 				}
 				other := &carillonv1.Execution{Id: "second", Incarnation: 2, State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED}
 				return &carillonv1.WaitJobResponse{Finished: true, Execution: other}, nil
@@ -70,7 +71,7 @@ func (j *slowJob) Do(r *http.Request) (*http.Response, error) {
 			e, err := j.poll(ctx, r.Host, req.Wait.AsDuration())
 			return &carillonv1.WaitJobResponse{Execution: e}, err
 		}))
-	mux.Handle(getExecution, connect.NewUnaryHandlerSimple(getExecution,
+	mux.Handle(getExecution, testrpc.Unary(getExecution,
 		func(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.GetExecutionResponse, error) {
 			e, err := j.poll(ctx, r.Host, req.Wait.AsDuration())
 			return &carillonv1.GetExecutionResponse{Execution: e}, err

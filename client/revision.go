@@ -7,12 +7,13 @@ import (
 	"strconv"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -34,11 +35,14 @@ func (e tooOldError) Error() string {
 }
 
 func tooOld(need callspec.Need, have uint32) *Error {
-	return notSent(connect.NewError(connect.CodeFailedPrecondition, tooOldError{need, have}))
+	return notSent(rpcerror.Wrap(connect.CodeFailedPrecondition, tooOldError{need, have}))
 }
 
 func notSent(err error) *Error {
-	failed := newError(err)
+	failed, ok := err.(*Error)
+	if !ok {
+		failed = newError(err)
+	}
 	failed.NotApplied = true
 	return failed
 }
@@ -75,11 +79,11 @@ func (c *Client) route(ctx context.Context, facts *callspec.Call, req proto.Mess
 }
 
 func (c *Client) fetchRevision(ctx context.Context, index uint32) (uint32, error) {
-	res, err := c.cluster.GetClock(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), connect.NewRequest(&carillonv1.GetClockRequest{}))
-	if err != nil {
-		return 0, err
+	res, failed := try(transport.WithEndpoint(ctx, c.endpoints.URLs[index]), tryTimeout, c.cluster.GetClock, &carillonv1.GetClockRequest{})
+	if failed != nil {
+		return 0, failed
 	}
 	// Before servers reported a revision, it was equal to their level. The first sent neither.
-	level, _ := strconv.ParseUint(res.Header().Get(warning.FeaturesHeader), 10, 32)
-	return cmp.Or(res.Msg.GetApiRevision(), uint32(level), 1), nil
+	level, _ := strconv.ParseUint(res.header.Get(warning.FeaturesHeader), 10, 32)
+	return cmp.Or(res.message.GetApiRevision(), uint32(level), 1), nil
 }

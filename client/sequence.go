@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

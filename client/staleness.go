@@ -2,12 +2,10 @@ package client
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
@@ -50,7 +48,7 @@ type staleRequest interface {
 
 // noteStaleness records the age in a response's headers, if req is a stale read and ctx
 // tracks them.
-func noteStaleness(ctx context.Context, req any, h http.Header) {
+func noteStaleness(ctx context.Context, req any, h *connect.Header) {
 	r, ok := req.(staleRequest)
 	if !ok || !r.GetStale() && r.GetMaxStaleness() == nil {
 		return
@@ -59,13 +57,5 @@ func noteStaleness(ctx context.Context, req any, h http.Header) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.worst = s.worst.Worse(staleness.Read(h))
-	}
-}
-
-// noteStalenessOfError is noteStaleness for a failed call. Only not_found describes data.
-func noteStalenessOfError(ctx context.Context, req any, err error) {
-	var failed *connect.Error
-	if errors.As(err, &failed) && failed.Code() == connect.CodeNotFound {
-		noteStaleness(ctx, req, failed.Meta())
 	}
 }

@@ -12,9 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
@@ -150,7 +152,7 @@ func (f *tokenFile) unchanged(info fs.FileInfo) bool {
 
 // authenticating returns a transport that adds the token that o selects, if any, to the
 // requests for urls.
-func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connect.HTTPClient, error) {
+func authenticating(next connecthttp.HTTPClient, o options, urls []*url.URL) (connecthttp.HTTPClient, error) {
 	if o.token == nil {
 		return next, nil
 	}
@@ -168,7 +170,7 @@ func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connec
 		direct := *standard
 		direct.CheckRedirect = func(*http.Request, []*http.Request) error {
 			return connect.NewError(connect.CodeFailedPrecondition,
-				errors.New("the server sent a redirect, which a client with a token does not follow; use the server's own address"))
+				"the server sent a redirect, which a client with a token does not follow; use the server's own address")
 		}
 		next = &direct
 	}
@@ -177,7 +179,7 @@ func authenticating(next connect.HTTPClient, o options, urls []*url.URL) (connec
 
 // tokenDoer adds the Authorization header to each request.
 type tokenDoer struct {
-	next   connect.HTTPClient
+	next   connecthttp.HTTPClient
 	source tokenSource
 }
 
@@ -187,7 +189,7 @@ func (d *tokenDoer) Do(req *http.Request) (*http.Response, error) {
 		if req.Body != nil {
 			_ = req.Body.Close() // Do must close the body, which is in memory
 		}
-		return nil, connect.NewError(connect.CodeUnauthenticated, fmt.Errorf("get token: %w", err))
+		return nil, rpcerror.Wrap(connect.CodeUnauthenticated, fmt.Errorf("get token: %w", err))
 	}
 	req.Header.Set("Authorization", "Bearer "+token)
 	return d.next.Do(req)

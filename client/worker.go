@@ -16,7 +16,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client/internal/transport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

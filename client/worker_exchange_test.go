@@ -3,7 +3,6 @@ package client_test
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -11,10 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -35,11 +35,11 @@ type exchangeServer struct {
 func withBacklog(t *testing.T, jobs int, test func(*testing.T, *exchangeServer)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &exchangeServer{Server: fake.NewServer(), respond: func(context.Context, *carillonv1.ExchangeResponse) error { return nil }}
-		s.workers = carillonv1connect.NewWorkerServiceClient(s.Server, "http://fake")
+		s.workers = carillonv1connect.NewWorkerServiceClient(testrpc.Client(s.Server, "http://fake"))
 		const claim, exchange = carillonv1connect.WorkerServiceClaimProcedure, carillonv1connect.ExchangeServiceExchangeProcedure
 		s.mux.Handle("/", s.Server)
-		s.mux.Handle(claim, connect.NewUnaryHandlerSimple(claim, s.claim))
-		s.mux.Handle(exchange, connect.NewUnaryHandlerSimple(exchange, s.exchange))
+		s.mux.Handle(claim, testrpc.Unary(claim, s.claim))
+		s.mux.Handle(exchange, testrpc.Unary(exchange, s.exchange))
 		s.client = newClient(t, s.Server, client.WithTransport(s))
 		for range jobs {
 			s.ids = append(s.ids, create(t, s.client, client.Job{}))
@@ -55,23 +55,23 @@ func (s *exchangeServer) Do(req *http.Request) (*http.Response, error) {
 }
 
 func (s *exchangeServer) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
-	res, err := s.workers.Claim(ctx, connect.NewRequest(req))
+	res, err := s.workers.Claim(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	res.Msg.SuggestExchange = len(res.Msg.Leases) == int(req.MaxExecutions)
-	return res.Msg, nil
+	res.SuggestExchange = len(res.Leases) == int(req.MaxExecutions)
+	return res, nil
 }
 
 func (s *exchangeServer) exchange(ctx context.Context, req *carillonv1.ExchangeRequest) (*carillonv1.ExchangeResponse, error) {
 	if s.exchanges.Add(1); s.refusal != nil {
 		return nil, s.refusal
 	}
-	completed, err := s.workers.Complete(ctx, connect.NewRequest(&carillonv1.CompleteRequest{Items: req.Items}))
+	completed, err := s.workers.Complete(ctx, &carillonv1.CompleteRequest{Items: req.Items})
 	if err != nil {
 		return nil, err
 	}
-	res := &carillonv1.ExchangeResponse{Results: completed.Msg.Results}
+	res := &carillonv1.ExchangeResponse{Results: completed.Results}
 	res.Claim, err = s.claim(ctx, req.Claim)
 	return res, cmp.Or(err, s.respond(ctx, res))
 }
@@ -149,7 +149,7 @@ func TestLargeResultsAreNotExchanged(t *testing.T) {
 func TestAWorkerStopsExchangingWhereThatIsRefused(t *testing.T) {
 	for _, code := range []connect.Code{connect.CodeUnimplemented, connect.CodePermissionDenied, connect.CodeResourceExhausted} {
 		withBacklog(t, 50, func(t *testing.T, s *exchangeServer) {
-			s.refusal = connect.NewError(code, errors.New("refused"))
+			s.refusal = connect.NewError(code, "refused")
 			s.drain(t, nil)
 			s.wantExchanges(t, 1)
 		})

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
@@ -65,7 +65,7 @@ func failCalls(s *fake.Server) *atomic.Uint32 {
 	code := new(atomic.Uint32)
 	s.Before(func(context.Context, fake.Call) error {
 		if c := connect.Code(code.Load()); c != 0 {
-			return connect.NewError(c, errors.New("injected"))
+			return connect.NewError(c, "injected")
 		}
 		return nil
 	})

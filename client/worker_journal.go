@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -16,11 +16,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -148,22 +149,20 @@ func (s *shardAway) Do(req *http.Request) (*http.Response, error) {
 	if !s.isAway.Load() || !strings.HasSuffix(req.URL.Path, "/Heartbeat") {
 		return s.Server.Do(req)
 	}
-	_, handler := carillonv1connect.NewWorkerServiceHandler(s)
+	_, handler := testrpc.Service(carillonv1connect.RegisterWorkerServiceHandler, s)
 	out := httptest.NewRecorder()
 	handler.ServeHTTP(out, req.Clone(req.Context()))
 	return out.Result(), nil
 }
 
-func (s *shardAway) Heartbeat(
-	_ context.Context, req *connect.Request[carillonv1.HeartbeatRequest],
-) (*connect.Response[carillonv1.HeartbeatResponse], error) {
+func (s *shardAway) Heartbeat(_ context.Context, req *carillonv1.HeartbeatRequest) (*carillonv1.HeartbeatResponse, error) {
 	s.beats.Add(1)
 	res := new(carillonv1.HeartbeatResponse)
-	for range req.Msg.GetItems() {
+	for range req.GetItems() {
 		away := &carillonv1.ItemError{Code: "unavailable", Message: "no leader", RetryAfter: durationpb.New(time.Second)}
 		res.Results = append(res.Results, &carillonv1.HeartbeatResult{Error: away})
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // A shard without a leader is an outage, too, however many executions have progress to tell it.

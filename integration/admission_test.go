@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -18,10 +18,10 @@ func TestAgedQueueShedsThroughTheBinary(t *testing.T) {
 	s := startServer(t, "", "--shards", "4")
 	s.cli("queues", "create", "slow", "--shed-after", "1s")
 	create := func(queue string, priority uint32) error {
-		_, err := s.jobs().CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
+		_, err := s.jobs().CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
 			Queue: queue, Priority: &priority,
 			Schedule: &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: &durationpb.Duration{}}},
-		}}))
+		}})
 		return err
 	}
 	put := func(id string) error {

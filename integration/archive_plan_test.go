@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

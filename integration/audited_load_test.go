@@ -3,7 +3,6 @@ package integration
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -12,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
@@ -118,7 +117,7 @@ func batchError[R interface{ GetError() *carillonv1.ItemError }](results []R, er
 		if failed := r.GetError(); failed != nil {
 			code := connect.CodeInternal
 			_ = code.UnmarshalText([]byte(failed.Code)) // an unknown code stays internal
-			return connect.NewWireError(code, errors.New(failed.Message))
+			return connect.NewError(code, failed.Message).WithRemote()
 		}
 	}
 	return err

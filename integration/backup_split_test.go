@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -12,7 +13,8 @@ func TestASplitWaitsForABackupWhichThenRestores(t *testing.T) {
 	parallel(t)
 	c := recoveryCLI{server: startServer(t, "", "--shards", "1")}
 	c.createLater("job-", 20)
-	backups, splits := carillonv1connect.NewBackupServiceClient(c.http, c.url("")), carillonv1connect.NewSplitServiceClient(c.http, c.url(""))
+	backups := carillonv1connect.NewBackupServiceClient(testrpc.Client(c.http, c.url("")))
+	splits := carillonv1connect.NewSplitServiceClient(testrpc.Client(c.http, c.url("")))
 	export := func() { call(t, backups.ExportShard, &carillonv1.ExportShardRequest{Shard: 1}) }
 	export()
 	call(t, splits.SplitShard, &carillonv1.SplitShardRequest{Shard: 1})

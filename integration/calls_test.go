@@ -8,11 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -27,7 +29,7 @@ const (
 	longestPoll = time.Minute
 )
 
-type method[Req, Res any] func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error)
+type method[Req, Res any] func(context.Context, *Req) (*Res, error)
 
 // call makes a call that must succeed.
 func call[Req, Res any](t *testing.T, m method[Req, Res], req *Req) *Res {
@@ -70,22 +72,18 @@ func hasUnavailableReport(res any) bool {
 // isTemporary reports whether err is a server's response that asks for the call to be repeated.
 func isTemporary(err error) bool {
 	failed, ok := errors.AsType[*connect.Error](err)
-	if !ok || !connect.IsWireError(err) {
+	if !ok || !rpcerror.IsResponse(err) {
 		return false
 	}
 	return failed.Code() == connect.CodeUnavailable ||
-		slices.ContainsFunc(failed.Details(), func(d *connect.ErrorDetail) bool { return d.Type() == "carillon.v1.RetryHint" })
+		slices.ContainsFunc(failed.Details(), func(d *connect.ErrorDetail) bool { return d.Type == "carillon.v1.RetryHint" })
 }
 
 // try makes a call. It may be used on any goroutine.
 func try[Req, Res any](m method[Req, Res], req *Req) (*Res, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	res, err := m(ctx, connect.NewRequest(req))
-	if err != nil {
-		return nil, err
-	}
-	return res.Msg, nil
+	return m(ctx, req)
 }
 
 // refused makes a call that must fail with code.
@@ -104,13 +102,10 @@ func refused[Req, Res any](t *testing.T, code connect.Code, m method[Req, Res], 
 // detail is the detail of type T of an error; it must have one.
 func detail[T proto.Message](t *testing.T, err error) T {
 	t.Helper()
-	var failed *connect.Error
-	if failed, _ = err.(*connect.Error); failed != nil {
-		for _, d := range failed.Details() {
-			if value, valueErr := d.Value(); valueErr == nil {
-				if found, ok := value.(T); ok {
-					return found
-				}
+	if failed, ok := errors.AsType[*connect.Error](err); ok {
+		for _, d := range rpcerror.Details(failed) {
+			if found, ok := d.(T); ok {
+				return found
 			}
 		}
 	}
@@ -125,15 +120,15 @@ var await, poll, freeAddr = testwait.Until, testwait.Poll, testserver.Addr
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
 func (s *server) queues() carillonv1connect.QueueServiceClient {
-	return carillonv1connect.NewQueueServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewQueueServiceClient(testrpc.Client(s.http, s.url("")))
 }
 
 func (s *server) tenants() carillonv1connect.TenantServiceClient {
-	return carillonv1connect.NewTenantServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewTenantServiceClient(testrpc.Client(s.http, s.url("")))
 }
 
 func (s *server) cluster() carillonv1connect.ClusterServiceClient {
-	return carillonv1connect.NewClusterServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewClusterServiceClient(testrpc.Client(s.http, s.url("")))
 }
 
 func at(when time.Time) *carillonv1.Schedule {

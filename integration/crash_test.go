@@ -9,10 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -163,11 +164,11 @@ func (l *crashLoad) produceRecurring(producing, ctx context.Context) error {
 
 func (l *crashLoad) create(ctx context.Context, req *carillonv1.CreateJobRequest, job ackedJob) error {
 	res, err := insist(ctx, func(ctx context.Context) (*carillonv1.CreateJobResponse, error) {
-		res, err := l.s.jobs().CreateJob(ctx, connect.NewRequest(req))
+		res, err := l.s.jobs().CreateJob(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		return res.Msg, nil
+		return res, nil
 	})
 	if err != nil {
 		return fmt.Errorf("create with key %s: %w", req.GetIdempotencyKey(), err)
@@ -192,7 +193,7 @@ func insist[T any](ctx context.Context, call func(context.Context) (T, error)) (
 		case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled, connect.CodeResourceExhausted, connect.CodeUnknown:
 			pauseCtx(ctx, 50*time.Millisecond)
 		default:
-			if connect.IsWireError(err) {
+			if rpcerror.IsResponse(err) {
 				return res, err
 			}
 			pauseCtx(ctx, 50*time.Millisecond) // an answer that was cut off
@@ -216,11 +217,11 @@ func (l *crashLoad) work(ctx context.Context, seed uint64, n int) error {
 			Queues: []string{"q0", "q1", "q2"}, MaxExecutions: uint32(1 + rng.IntN(50)), Wait: durationpb.New(500 * time.Millisecond),
 		}
 		leases, err := insist(ctx, func(ctx context.Context) ([]*carillonv1.Lease, error) {
-			res, err := l.s.workers().Claim(ctx, connect.NewRequest(req))
+			res, err := l.s.workers().Claim(ctx, req)
 			if err != nil {
 				return nil, err
 			}
-			return res.Msg.GetLeases(), nil
+			return res.GetLeases(), nil
 		})
 		if ctx.Err() != nil {
 			return nil
@@ -262,11 +263,11 @@ func (l *crashLoad) complete(ctx context.Context, rng *rand.Rand, worker string,
 		return nil
 	}
 	res, err := insist(ctx, func(ctx context.Context) (*carillonv1.CompleteResponse, error) {
-		res, err := l.s.workers().Complete(ctx, connect.NewRequest(req))
+		res, err := l.s.workers().Complete(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		return res.Msg, nil
+		return res, nil
 	})
 	if ctx.Err() != nil {
 		return nil
@@ -322,15 +323,15 @@ func (l *crashLoad) drain(t *testing.T) {
 func (l *crashLoad) history(ctx context.Context, id, tenant string) (executions []*carillonv1.Execution, covered uint64, err error) {
 	req := &carillonv1.GetJobHistoryRequest{Id: id, Tenant: tenant}
 	for {
-		res, err := l.s.jobs().GetJobHistory(ctx, connect.NewRequest(req))
+		res, err := l.s.jobs().GetJobHistory(ctx, req)
 		if err != nil {
 			return nil, 0, err
 		}
-		executions = append(executions, res.Msg.GetExecutions()...)
-		for _, v := range res.Msg.GetVerdicts() {
+		executions = append(executions, res.GetExecutions()...)
+		for _, v := range res.GetVerdicts() {
 			covered += v.GetCount()
 		}
-		if req.PageToken = res.Msg.GetNextPageToken(); req.GetPageToken() == "" {
+		if req.PageToken = res.GetNextPageToken(); req.GetPageToken() == "" {
 			return executions, covered, nil
 		}
 	}

@@ -16,13 +16,14 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -87,7 +88,7 @@ func TestDrillAConsumerRebuildsStatesFromEventsAlone(t *testing.T) {
 }
 
 func (s *server) events() carillonv1connect.EventServiceClient {
-	return carillonv1connect.NewEventServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewEventServiceClient(testrpc.Client(s.http, s.url("")))
 }
 
 // allEvents returns the events that match a filter, from the oldest on.
@@ -148,10 +149,11 @@ func (d *eventDrill) changeOneJobThroughEveryNode() {
 	const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
 	d.nodes[0].create(&carillonv1.JobSpec{Id: "traced", Queue: "work", Schedule: in(time.Hour)})
 	for _, s := range d.nodes {
-		req := connect.NewRequest(&carillonv1.UpdateJobRequest{Id: "traced", Job: &carillonv1.JobPatch{Schedule: in(time.Hour)}})
-		req.Header().Set("X-Request-Id", d.name(s))
-		req.Header().Set("Traceparent", "00-"+trace+"-00f067aa0ba902b7-01")
-		if _, err := s.jobs().UpdateJob(d.t.Context(), req); err != nil {
+		req := &carillonv1.UpdateJobRequest{Id: "traced", Job: &carillonv1.JobPatch{Schedule: in(time.Hour)}}
+		ctx, info := connect.NewClientContext(d.t.Context())
+		info.RequestHeader().Set("X-Request-Id", d.name(s))
+		info.RequestHeader().Set("Traceparent", "00-"+trace+"-00f067aa0ba902b7-01")
+		if _, err := s.jobs().UpdateJob(ctx, req); err != nil {
 			d.t.Fatal(err)
 		}
 	}

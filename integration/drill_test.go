@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -224,10 +224,10 @@ func (s *server) seen() string {
 // unaryOf is a call to insist on.
 func unaryOf[Req, Res any](m method[Req, Res], req *Req) func(context.Context) (*Res, error) {
 	return func(ctx context.Context) (*Res, error) {
-		res, err := m(ctx, connect.NewRequest(req))
+		res, err := m(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		return res.Msg, nil
+		return res, nil
 	}
 }

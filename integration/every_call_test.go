@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -45,7 +45,7 @@ var callKinds = map[string]func(ctx context.Context, s *server) error{
 }
 
 // awaitCalls waits until every kind of call has a result that satisfies ok at each of the nodes, and logs how long each kind took.
-func (f *fleet) awaitCalls(what string, nodes []*server, ok func(error) bool) {
+func (f *fleet) awaitCalls(what string, nodes []*server, ok func(error, *connect.Header) bool) {
 	f.t.Helper()
 	began := time.Now()
 	var kinds sync.WaitGroup
@@ -56,8 +56,9 @@ func (f *fleet) awaitCalls(what string, nodes []*server, ok func(error) bool) {
 				calls.Go(func() {
 					ctx, cancel := context.WithTimeout(f.t.Context(), hangTimeout+callTimeout)
 					defer cancel()
+					ctx, lastCall := connect.NewClientContext(ctx)
 					var err error
-					if !poll(func() bool { err = call(ctx, s); return ok(err) }) {
+					if !poll(func() bool { err = call(ctx, s); return ok(err, lastCall.ResponseHeader()) }) {
 						f.t.Errorf("waited until %s %s, but at %s they end with: %v\n%s", kind, what, f.name(s), err, s.seen())
 					}
 				})
@@ -75,15 +76,15 @@ func (f *fleet) awaitCalls(what string, nodes []*server, ok func(error) bool) {
 
 func (f *fleet) awaitServing(nodes ...*server) {
 	f.t.Helper()
-	f.awaitCalls("work", nodes, func(err error) bool { return err == nil })
+	f.awaitCalls("work", nodes, func(err error, _ *connect.Header) bool { return err == nil })
 }
 
 // awaitIsolated waits until a node rejects calls without trying them.
 func (f *fleet) awaitIsolated(s *server) {
 	f.t.Helper()
-	f.awaitCalls("are rejected", []*server{s}, func(err error) bool {
+	f.awaitCalls("are rejected", []*server{s}, func(err error, header *connect.Header) bool {
 		failed, ok := errors.AsType[*connect.Error](err)
-		return ok && failed.Code() == connect.CodeUnavailable && failed.Meta().Get("Carillon-Isolated") == "true" && len(failed.Details()) > 0
+		return ok && failed.Code() == connect.CodeUnavailable && header.Get("Carillon-Isolated") == "true" && len(failed.Details()) > 0
 	})
 	s.awaitAlarmState("isolated", true)
 	if code, _ := s.get("/readyz"); code != http.StatusServiceUnavailable {

@@ -12,11 +12,12 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"github.com/anishathalye/porcupine"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -218,7 +219,7 @@ func (h *linearHistory) call(ctx context.Context, in linearInput, insistent bool
 
 // answered is what an error says of a call; one that is none of the contract's is returned.
 func answered(err error) (linearOutput, error) {
-	if !connect.IsWireError(err) {
+	if !rpcerror.IsResponse(err) {
 		// Also an error of the node's whose text was cut off when it was killed: of that only HTTP's status has arrived.
 		return linearOutput{answer: unknown}, nil
 	}

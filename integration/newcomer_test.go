@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -64,9 +64,9 @@ func TestWorkWithoutAWorkerIsSeen(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		_, err := s.workers().Claim(ctx, connect.NewRequest(&carillonv1.ClaimRequest{
+		_, err := s.workers().Claim(ctx, &carillonv1.ClaimRequest{
 			Worker: "w", Queues: []string{"idle"}, Wait: durationpb.New(longestPoll),
-		}))
+		})
 		ended <- err
 	}()
 	await(t, "the claim waits", func() bool { return s.queue("idle").GetBacklog().GetWaitingClaims() == 1 })

@@ -18,9 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -297,7 +296,7 @@ func (p *installation) step(name string, procedure func()) []failedCall {
 	p.load.complete(held)
 	p.awaitCleanStatus()
 	failed := p.load.failures()[before:]
-	rejected := slices.DeleteFunc(slices.Clone(failed), func(call failedCall) bool { return !connect.IsWireError(call.err) })
+	rejected := slices.DeleteFunc(slices.Clone(failed), func(call failedCall) bool { return !rpcerror.IsResponse(call.err) })
 	p.t.Logf("%s: took %v; without retries, %d calls failed, %d of them with a node's response; the SDK's slowest call took %v",
 		name, time.Since(began).Round(time.Second), len(failed), len(rejected), slowest.Round(time.Millisecond))
 	return failed

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -34,7 +35,7 @@ func (s *server) repair(args string, code int, phrases ...string) string {
 // auditedRepairs counts the audit records of repairs whose detail contains text.
 func (s *server) auditedRepairs(text string) (n int) {
 	s.t.Helper()
-	audit := carillonv1connect.NewAuditServiceClient(s.http, s.url(""))
+	audit := carillonv1connect.NewAuditServiceClient(testrpc.Client(s.http, s.url("")))
 	for _, r := range call(s.t, audit.ListAuditRecords, &carillonv1.ListAuditRecordsRequest{Target: "shard/1"}).GetRecords() {
 		if r.GetCategory() == carillonv1.AuditCategory_AUDIT_CATEGORY_RECOVERY && strings.Contains(r.GetDetail(), text) {
 			n++

@@ -3,7 +3,7 @@ package integration
 import (
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )

@@ -16,6 +16,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/launch"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
@@ -176,13 +177,13 @@ func (s *server) get(path string) (int, string) {
 }
 
 func (s *server) jobs() carillonv1connect.JobServiceClient {
-	return carillonv1connect.NewJobServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewJobServiceClient(testrpc.Client(s.http, s.url("")))
 }
 
 func (s *server) workers() carillonv1connect.WorkerServiceClient {
-	return carillonv1connect.NewWorkerServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewWorkerServiceClient(testrpc.Client(s.http, s.url("")))
 }
 
 func (s *server) executions() carillonv1connect.ExecutionServiceClient {
-	return carillonv1connect.NewExecutionServiceClient(s.http, s.url(""))
+	return carillonv1connect.NewExecutionServiceClient(testrpc.Client(s.http, s.url("")))
 }

@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -34,7 +32,7 @@ func TestAStopDuringLongScansExitsCleanly(t *testing.T) {
 			callers.Go(func() {
 				started := sync.OnceFunc(scanning.Done)
 				for ctx.Err() == nil {
-					_, _ = s.jobs().ListJobs(ctx, connect.NewRequest(&carillonv1.ListJobsRequest{Label: []string{"no=such"}}))
+					_, _ = s.jobs().ListJobs(ctx, &carillonv1.ListJobsRequest{Label: []string{"no=such"}})
 					started()
 				}
 			})

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -123,7 +124,7 @@ func (b *deferredBacklog) defersLastJob(leader *server) bool {
 	if b.created == 0 {
 		return false
 	}
-	explain := carillonv1connect.NewActivityServiceClient(leader.http, leader.url("")).ExplainJob
+	explain := carillonv1connect.NewActivityServiceClient(testrpc.Client(leader.http, leader.url(""))).ExplainJob
 	explanation := call(b.t, explain, &carillonv1.ExplainJobRequest{Id: fmt.Sprint(b.created - 1)})
 	return strings.Contains(explanation.String(), "in the backlog of a busy server")
 }

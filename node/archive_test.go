@@ -14,13 +14,14 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/backup/archive"
 	"github.com/carillon-scheduler/carillon/internal/backup/objstore"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -156,12 +157,12 @@ func (n *splitNode) awaitBehindAlarm(want bool) (message string) {
 // createLargeJobs writes more log than a shard keeps without a hold. It avoids JSON, which is slow under the race detector.
 func (n *splitNode) createLargeJobs(prefix string) {
 	n.t.Helper()
-	jobs := carillonv1connect.NewJobServiceClient(http.DefaultClient, "http://"+n.addr, connect.WithAcceptCompression("gzip", nil, nil))
+	jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(http.DefaultClient, "http://"+n.addr, connecthttp.WithCompressors()))
 	tomorrow := &carillonv1.Schedule{When: &carillonv1.Schedule_Delay{Delay: durationpb.New(24 * time.Hour)}}
 	for i := range 24 {
 		job := &carillonv1.JobSpec{Id: fmt.Sprint(prefix, i), Payload: make([]byte, 200<<10), Schedule: tomorrow}
 		awaitNoError(n.t, func() error { // An election may interrupt the call, which is idempotent.
-			_, err := jobs.CreateJob(n.t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: job}))
+			_, err := jobs.CreateJob(n.t.Context(), &carillonv1.CreateJobRequest{Job: job})
 			return err
 		})
 	}

@@ -8,9 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -39,12 +38,12 @@ func TestARunningNodeUsesANewlyPublishedMap(t *testing.T) {
 	if !strings.Contains(metrics.Body.String(), "\ncarillon_shards_without_leader 1\n") {
 		t.Error("the metrics do not count the new shard")
 	}
-	backups := carillonv1connect.NewBackupServiceClient(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.addr)
-	layout, err := backups.GetBackupLayout(t.Context(), connect.NewRequest(&carillonv1.GetBackupLayoutRequest{}))
+	backups := carillonv1connect.NewBackupServiceClient(testrpc.Client(&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+running.addr))
+	layout, err := backups.GetBackupLayout(t.Context(), &carillonv1.GetBackupLayoutRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if slots := next.Slots(); layout.Msg.MapVersion != next.Version() || !slices.Equal(layout.Msg.Slots, slots[:]) {
-		t.Errorf("a backup would use version %d, with the shards %v", layout.Msg.MapVersion, layout.Msg.Shards)
+	if slots := next.Slots(); layout.MapVersion != next.Version() || !slices.Equal(layout.Slots, slots[:]) {
+		t.Errorf("a backup would use version %d, with the shards %v", layout.MapVersion, layout.Shards)
 	}
 }

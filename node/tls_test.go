@@ -14,10 +14,12 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testnode"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
@@ -84,17 +86,17 @@ func (n *tlsNode) checkEveryProtocol(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		http2    bool
-		protocol connect.ClientOption
+		protocol connecthttp.Option
 	}{
-		{"Connect", false, connect.WithProtoJSON()}, {"Connect", true, connect.WithProtoJSON()},
-		{"gRPC-web", false, connect.WithGRPCWeb()}, {"gRPC-web", true, connect.WithGRPCWeb()}, {"gRPC", true, connect.WithGRPC()},
+		{"Connect", false, connecthttp.WithProtoJSON()}, {"Connect", true, connecthttp.WithProtoJSON()},
+		{"gRPC-web", false, connecthttp.WithGRPCWeb()}, {"gRPC-web", true, connecthttp.WithGRPCWeb()}, {"gRPC", true, connecthttp.WithGRPC()},
 	} {
-		jobs := carillonv1connect.NewJobServiceClient(n.client(c.http2), "https://"+n.addr, c.protocol)
-		if _, err := jobs.ListJobs(t.Context(), connect.NewRequest(&carillonv1.ListJobsRequest{})); err != nil {
+		jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(n.client(c.http2), "https://"+n.addr, c.protocol))
+		if _, err := jobs.ListJobs(t.Context(), &carillonv1.ListJobsRequest{}); err != nil {
 			t.Errorf("%s, HTTP/2 %t: %v", c.name, c.http2, err)
 		}
-		jobs = carillonv1connect.NewJobServiceClient(n.client(false), "http://"+n.addr, c.protocol)
-		_, err := jobs.ListJobs(t.Context(), connect.NewRequest(&carillonv1.ListJobsRequest{}))
+		jobs = carillonv1connect.NewJobServiceClient(testrpc.Client(n.client(false), "http://"+n.addr, c.protocol))
+		_, err := jobs.ListJobs(t.Context(), &carillonv1.ListJobsRequest{})
 		if connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("%s without TLS: %v", c.name, err)
 		}

@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -185,15 +185,15 @@ func TestAFailureNamesItsErrorsTypeAndLocation(t *testing.T) {
 	s := clienttest.Start(t)
 	create(t, s, client.Job{ID: "a"})
 	s.Advance(time.Second)
-	workers := carillonv1connect.NewWorkerServiceClient(http.DefaultClient, "http://"+s.Addr)
+	workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(http.DefaultClient, "http://"+s.Addr))
 	claim := &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"default"}, Wait: durationpb.New(30 * time.Second)}
-	res, err := workers.Claim(t.Context(), connect.NewRequest(claim))
+	res, err := workers.Claim(t.Context(), claim)
 	check(t, err)
-	lease := res.Msg.Leases[0]
+	lease := res.Leases[0]
 	failed := &carillonv1.Failed{Error: "no user", ErrorType: "Key\nError", ErrorLocation: "mail.py:7", NonRetryable: true}
-	_, err = workers.CompleteExecution(t.Context(), connect.NewRequest(&carillonv1.CompleteExecutionRequest{
+	_, err = workers.CompleteExecution(t.Context(), &carillonv1.CompleteExecutionRequest{
 		Id: lease.ExecutionId, LeaseToken: lease.LeaseToken, Outcome: &carillonv1.CompleteExecutionRequest_Failed{Failed: failed},
-	}))
+	})
 	check(t, err)
 	contains(t, newReader(t, s.Client(), Config{Consumer: "n"}).expect("Job a failed"),
 		"Error: no user\nError type: Key Error\nError location: mail.py:7\n")

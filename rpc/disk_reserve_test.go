@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -22,8 +22,8 @@ func TestALackOfDiskSpaceIsRejectedWithARetryHint(t *testing.T) {
 	s.b.full = map[string]string{limits.DefaultName: reason}
 
 	apiErr, _ := apierror.From(errorAlone(s.CreateJob(t.Context(), job("new"))))
-	if apiErr.Code() != connect.CodeResourceExhausted || apiErr.Message() != reason || apiErr.Meta().Get("Retry-After") != "10" {
-		t.Errorf("a new job: %v, with headers %v", apiErr, apiErr.Meta())
+	if apiErr.Code() != connect.CodeResourceExhausted || apiErr.Message() != reason || retryAfterOf(apiErr) != "10" {
+		t.Errorf("a new job: %v, with Retry-After %q", apiErr, retryAfterOf(apiErr))
 	}
 	results := must(s.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{
 		Items: []*carillonv1.CreateJobRequest{job("old"), job("new")},
@@ -31,4 +31,12 @@ func TestALackOfDiskSpaceIsRejectedWithARetryHint(t *testing.T) {
 	if results[0].GetReceipt() == nil || results[1].GetError().GetRetryAfter().AsDuration() != 10*time.Second {
 		t.Errorf("a batch of a repeated and a new job: %v", results)
 	}
+}
+
+// retryAfterOf returns the Retry-After header that accompanies err.
+func retryAfterOf(err *connect.Error) string {
+	if name, value := apierror.Header(err); name == "Retry-After" {
+		return value
+	}
+	return ""
 }

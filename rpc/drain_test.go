@@ -6,10 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -23,7 +24,7 @@ func TestAgedQueuesRefuseNewWork(t *testing.T) {
 		return &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Queue: queue, Priority: &priority, Schedule: in(0)}}
 	}
 	_, err := s.CreateJob(t.Context(), job("old", 3))
-	if answer, _ := apierror.From(err); answer.Code() != connect.CodeResourceExhausted || answer.Meta().Get("Retry-After") != "5" {
+	if answer, _ := apierror.From(err); answer.Code() != connect.CodeResourceExhausted || retryAfterOf(answer) != "5" {
 		t.Errorf("got %v", answer)
 	}
 	must(s.CreateJob(t.Context(), job("old", 4)))
@@ -88,11 +89,9 @@ func TestDraining(t *testing.T) {
 	_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(0)}})
 	answer, _ := apierror.From(err)
 	var at []string
-	for _, d := range answer.Details() {
-		if value, err := d.Value(); err == nil {
-			if v, ok := value.(*carillonv1.FieldViolation); ok {
-				at = append(at, v.Field)
-			}
+	for _, d := range rpcerror.Details(answer) {
+		if v, ok := d.(*carillonv1.FieldViolation); ok {
+			at = append(at, v.Field)
 		}
 	}
 	if answer.Code() != connect.CodeFailedPrecondition || len(at) != 1 || at[0] != "queue" {

@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -18,15 +19,17 @@ import (
 func TestANodeRefusesCallersThatHaveSeenALaterFailover(t *testing.T) {
 	var epoch atomic.Uint64
 	a := newAPI(t, newFakeBackend(4), Options{ClusterID: "c1", FailoverEpoch: epoch.Load})
-	create := func(seen string) (*connect.Response[carillonv1.CreateJobResponse], error) {
-		req := connect.NewRequest(&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: in(time.Hour)}})
-		req.Header().Set(failoverepoch.Header, seen)
-		return carillonv1connect.NewJobServiceClient(a.client, a.url).CreateJob(t.Context(), req)
+	create := func(seen string) (*connect.Header, error) {
+		req := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Id: "j", Schedule: in(time.Hour)}}
+		ctx, info := connect.NewClientContext(t.Context())
+		info.RequestHeader().Set(failoverepoch.Header, seen)
+		_, err := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url)).CreateJob(ctx, req)
+		return info.ResponseHeader(), err
 	}
 
 	_, err := create("c1/2")
 	failed, ok := errors.AsType[*connect.Error](err)
-	isHint := func(d *connect.ErrorDetail) bool { return d.Type() == "carillon.v1.RetryHint" }
+	isHint := func(d *connect.ErrorDetail) bool { return d.Type == "carillon.v1.RetryHint" }
 	if !ok || failed.Code() != connect.CodeUnavailable || !slices.ContainsFunc(failed.Details(), isHint) {
 		t.Errorf("a node that never failed over responds with %v, want unavailable and a retry hint", err)
 	}
@@ -42,8 +45,8 @@ func TestANodeRefusesCallersThatHaveSeenALaterFailover(t *testing.T) {
 		}
 	}
 	for _, seen := range []string{"", "c1/1", "c1/2", "c2/9", "c1", "c1/", "/9", "c1/-9", "c1/9x", "c1/9/9", "c1/" + strings.Repeat("9", 16)} {
-		if res, err := create(seen); err != nil || res.Header().Get(failoverepoch.Header) != "c1/2" {
-			t.Errorf("with the header %q: %v, %v", seen, res, err)
+		if header, err := create(seen); err != nil || header.Get(failoverepoch.Header) != "c1/2" {
+			t.Errorf("with the header %q: %v, %v", seen, header, err)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func TestDecompressionStopsAtTheLimit(t *testing.T) {
 		if strings.Contains(kind, "grpc") {
 			body = envelope(1, large)
 		}
-		if got := callRaw(s, path, kind, "gzip", bytes.NewReader(body)); !strings.Contains(got, "decompression stopped at the limit") {
+		if got := callRaw(s, path, kind, "gzip", bytes.NewReader(body)); !strings.Contains(got, "message is larger than configured max") {
 			t.Errorf("%s as %s: %.200q", path, kind, got)
 		}
 	}

@@ -8,11 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -67,9 +69,9 @@ func TestAHandlerWaitsForASignalOverRESTAndGRPC(t *testing.T) {
 	a.want(a.do("POST", path+"/signal", `{"name":"approved","payloadText":"[true]"}`), 200, first.ExecutionId, fmt.Sprint(receipt["createTime"]))
 	a.want(a.do("POST", path+"/signal", `{"name":"approved"}`), 409, "payload")
 
-	second, grpc := s.claimAll()[0], carillonv1connect.NewJournalServiceClient(a.client, a.url, connect.WithGRPC())
-	loaded := must(grpc.LoadJournal(t.Context(), connect.NewRequest(&carillonv1.LoadJournalRequest{Id: second.ExecutionId, LeaseToken: second.LeaseToken})))
-	if entries := loaded.Msg.Entries; first.HasJournal || !second.HasJournal || len(entries) != 2 || string(entries[0].Result) != `{"n":1}` {
+	second, grpc := s.claimAll()[0], carillonv1connect.NewJournalServiceClient(testrpc.Client(a.client, a.url, connecthttp.WithGRPC()))
+	loaded := must(grpc.LoadJournal(t.Context(), &carillonv1.LoadJournalRequest{Id: second.ExecutionId, LeaseToken: second.LeaseToken}))
+	if entries := loaded.Entries; first.HasJournal || !second.HasJournal || len(entries) != 2 || string(entries[0].Result) != `{"n":1}` {
 		t.Errorf("the lease %v has the journal %v", second, entries)
 	}
 	a.want(a.do("POST", "/v1/workers/journal", `{"payloadFormat":"json",`+journalItems(second, wait)[1:]), 200, `"resultJson":[true]`)

@@ -12,7 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -635,7 +636,7 @@ func violationsOf(t *testing.T, err error) (list []*carillonv1.FieldViolation) {
 		t.Fatalf("%v is no Connect error", err)
 	}
 	for _, detail := range connectErr.Details() {
-		value, err := detail.Value()
+		value, err := connectproto.UnmarshalErrorDetail(detail)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -40,7 +40,7 @@ func TestTenantOverItsQuota(t *testing.T) {
 		"backfill": errorAlone(s.BackfillJob(t.Context(), &carillonv1.BackfillJobRequest{Id: "there", Tenant: "acme", From: now, To: now})),
 	} {
 		answer, _ := apierror.From(err)
-		if answer.Code() != connect.CodeResourceExhausted || !strings.Contains(answer.Message(), "acme is full") || answer.Meta().Get("Retry-After") != "" || apierror.Item(err).RetryAfter != nil {
+		if answer.Code() != connect.CodeResourceExhausted || !strings.Contains(answer.Message(), "acme is full") || retryAfterOf(answer) != "" || apierror.Item(err).RetryAfter != nil {
 			t.Errorf("%s: got %v", what, answer)
 		}
 	}

@@ -4,8 +4,10 @@ import (
 	"net/http"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
@@ -13,14 +15,15 @@ import (
 func TestARequestThatIsSentTwiceWithOneIdempotencyKeyTakesEffectOnce(t *testing.T) {
 	a := newAPI(t, newFakeBackend(1), Options{})
 	const batch = `{"items": [{"job": {}}, {"job": {}}]}`
-	grpc := carillonv1connect.NewJobServiceClient(a.client, a.url, connect.WithGRPC())
+	grpc := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, connecthttp.WithGRPC()))
 	for range 2 {
 		a.json(a.do("POST", "/v1/jobs:batchCreate", batch, "Idempotency-Key: rest"))
 		a.json(a.do("POST", "/carillon.v1.JobService/BatchCreateJobs", batch, "Idempotency-Key: connect"))
 		a.json(a.do("POST", "/carillon.v1.JobService/CreateJob", `{"job": {}}`, "Idempotency-Key: single"))
-		req := connect.NewRequest(messageOf(&carillonv1.BatchCreateJobsRequest{}, batch))
-		req.Header().Set("Idempotency-Key", "grpc")
-		must(grpc.BatchCreateJobs(t.Context(), req))
+		req := messageOf(&carillonv1.BatchCreateJobsRequest{}, batch)
+		ctx, info := connect.NewClientContext(t.Context())
+		info.RequestHeader().Set("Idempotency-Key", "grpc")
+		must(grpc.BatchCreateJobs(ctx, req))
 	}
 	if jobs := a.json(a.do("GET", "/v1/jobs", ""))["jobs"].([]any); len(jobs) != 7 {
 		t.Errorf("%d jobs were created, want 7", len(jobs))

@@ -4,7 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connectproto"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -112,7 +113,7 @@ func conflictFields(t *testing.T, err error) []string {
 	var connectErr *connect.Error
 	if errors.As(answered(err), &connectErr) {
 		for _, detail := range connectErr.Details() {
-			if c, ok := must(detail.Value()).(*carillonv1.IdempotencyConflict); ok {
+			if c, ok := must(connectproto.UnmarshalErrorDetail(detail)).(*carillonv1.IdempotencyConflict); ok {
 				return c.Fields
 			}
 		}

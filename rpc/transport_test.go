@@ -16,15 +16,19 @@ import (
 	"testing"
 	"time"
 
-	"connectrpc.com/connect"
-	"connectrpc.com/grpchealth"
-	"connectrpc.com/grpcreflect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/grpcreflect/v2"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
+	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -66,49 +70,49 @@ func newAPI(t *testing.T, b testBackend, opts Options) *api {
 
 // One job's whole life, through each of the protocols.
 func TestEveryProtocolServesAJobLifecycle(t *testing.T) {
-	protocols := map[string][]connect.ClientOption{
+	protocols := map[string][]connecthttp.Option{
 		"connect":           nil,
-		"connect json":      {connect.WithProtoJSON()},
-		"connect with gzip": {connect.WithSendGzip()},
-		"grpc":              {connect.WithGRPC()},
-		"grpc-web":          {connect.WithGRPCWeb()},
-		"grpc-web json":     {connect.WithGRPCWeb(), connect.WithProtoJSON()},
+		"connect json":      {connecthttp.WithProtoJSON()},
+		"connect with gzip": {connecthttp.WithSendGzip()},
+		"grpc":              {connecthttp.WithGRPC()},
+		"grpc-web":          {connecthttp.WithGRPCWeb()},
+		"grpc-web json":     {connecthttp.WithGRPCWeb(), connecthttp.WithProtoJSON()},
 	}
 	for name, options := range protocols {
 		t.Run(name, func(t *testing.T) {
 			b := newFakeBackend(4)
 			a := newAPI(t, b, Options{})
-			jobs := carillonv1connect.NewJobServiceClient(a.client, a.url, options...)
-			workers := carillonv1connect.NewWorkerServiceClient(a.client, a.url, options...)
-			executions := carillonv1connect.NewExecutionServiceClient(a.client, a.url, options...)
+			jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, options...))
+			workers := carillonv1connect.NewWorkerServiceClient(testrpc.Client(a.client, a.url, options...))
+			executions := carillonv1connect.NewExecutionServiceClient(testrpc.Client(a.client, a.url, options...))
 			payload := []byte("a\x00b\xff")
-			created := must(jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{
+			created := must(jobs.CreateJob(t.Context(), &carillonv1.CreateJobRequest{
 				Job: &carillonv1.JobSpec{Id: "j", Queue: "q", Schedule: in(time.Second), Payload: payload},
-			})))
+			}))
 			b.pass(1000)
-			claimed := must(workers.Claim(t.Context(), connect.NewRequest(&carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}})))
-			if len(claimed.Msg.Leases) != 1 || !bytes.Equal(claimed.Msg.Leases[0].Payload, payload) {
-				t.Fatalf("claimed %v", claimed.Msg)
+			claimed := must(workers.Claim(t.Context(), &carillonv1.ClaimRequest{Worker: "w", Queues: []string{"q"}}))
+			if len(claimed.Leases) != 1 || !bytes.Equal(claimed.Leases[0].Payload, payload) {
+				t.Fatalf("claimed %v", claimed)
 			}
-			lease := claimed.Msg.Leases[0]
-			must(workers.Complete(t.Context(), connect.NewRequest(&carillonv1.CompleteRequest{Items: []*carillonv1.CompleteItem{{
+			lease := claimed.Leases[0]
+			must(workers.Complete(t.Context(), &carillonv1.CompleteRequest{Items: []*carillonv1.CompleteItem{{
 				ExecutionId: lease.ExecutionId, LeaseToken: lease.LeaseToken,
 				Outcome: &carillonv1.CompleteItem_Succeeded{Succeeded: &carillonv1.Succeeded{Result: payload}},
-			}}})))
-			got := must(executions.GetExecution(t.Context(), connect.NewRequest(&carillonv1.GetExecutionRequest{Id: lease.ExecutionId})))
-			e := got.Msg.Execution
+			}}}))
+			got := must(executions.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: lease.ExecutionId}))
+			e := got.Execution
 			if e.State != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED || !bytes.Equal(e.Result, payload) {
 				t.Errorf("ended as %v", e)
 			}
-			if e.NominalTime.AsTime() != created.Msg.NextTime.AsTime() {
-				t.Errorf("nominal %v, promised %v", e.NominalTime.AsTime(), created.Msg.NextTime.AsTime())
+			if e.NominalTime.AsTime() != created.NextTime.AsTime() {
+				t.Errorf("nominal %v, promised %v", e.NominalTime.AsTime(), created.NextTime.AsTime())
 			}
-			_, err := jobs.GetJob(t.Context(), connect.NewRequest(&carillonv1.GetJobRequest{Id: "unknown"}))
+			_, err := jobs.GetJob(t.Context(), &carillonv1.GetJobRequest{Id: "unknown"})
 			if connect.CodeOf(err) != connect.CodeNotFound {
 				t.Errorf("an unknown job: %v", err)
 			}
 			invalid := &carillonv1.JobSpec{Id: "j", Schedule: &carillonv1.Schedule{}}
-			_, err = jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: invalid}))
+			_, err = jobs.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: invalid})
 			wantViolation(t, err, "job.schedule")
 		})
 	}
@@ -124,9 +128,9 @@ func must[T any](v T, err error) T {
 // Bad input in the binary encodings, where strings can be anything.
 func TestBinaryRefusals(t *testing.T) {
 	a := newAPI(t, newFakeBackend(2), Options{})
-	for _, option := range []connect.ClientOption{connect.WithClientOptions(), connect.WithGRPC()} {
+	for _, option := range []connecthttp.Option{connecthttp.WithSendCodec(connect.CodecNameProto), connecthttp.WithGRPC()} {
 		// The codec of the handlers does not check UTF-8 either, so that it can send what a broken client might.
-		jobs := carillonv1connect.NewJobServiceClient(a.client, a.url, option, connect.WithCodec(codec.Proto{}))
+		jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, option, connecthttp.WithCodecs(codec.Proto{})))
 		for field, change := range map[string]func(*carillonv1.JobSpec){
 			"job.id":             func(j *carillonv1.JobSpec) { j.Id = "\xff" },
 			"job.tenant":         func(j *carillonv1.JobSpec) { j.Tenant = "a\x00" },
@@ -144,7 +148,7 @@ func TestBinaryRefusals(t *testing.T) {
 		} {
 			spec := &carillonv1.JobSpec{Id: "j", Schedule: in(time.Hour)}
 			change(spec)
-			_, err := jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: spec}))
+			_, err := jobs.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: spec})
 			wantViolation(t, err, field)
 		}
 	}
@@ -251,8 +255,8 @@ func TestErrorsAreMapped(t *testing.T) {
 			if got := ans.header.Get("Retry-After"); got != c.retryAfter {
 				t.Errorf("Retry-After is %q, want %q", got, c.retryAfter)
 			}
-			jobs := carillonv1connect.NewJobServiceClient(a.client, a.url)
-			_, err := jobs.CreateJob(t.Context(), connect.NewRequest(&carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}}))
+			jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url))
+			_, err := jobs.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(1)}})
 			if connect.CodeOf(err) != c.code {
 				t.Errorf("Connect: got %v, want %v", err, c.code)
 			}
@@ -325,21 +329,29 @@ func TestRequestIdentityReachesTheLog(t *testing.T) {
 func TestHealthAndReflection(t *testing.T) {
 	var reason error
 	a := newAPI(t, newFakeBackend(1), Options{Ready: func() error { return reason }})
-	health := grpchealth.NewClient(a.client, a.url)
+	grpc := testrpc.Client(a.client, a.url, connecthttp.WithGRPC())
+	check := func(service string) (res healthv1.HealthCheckResponse_ServingStatus, err error) {
+		var response healthv1.HealthCheckResponse
+		err = grpc.CallUnary(t.Context(), connect.Spec{Procedure: healthCheck}, &healthv1.HealthCheckRequest{Service: service}, &response)
+		return response.Status, err
+	}
 	for _, service := range []string{"", "carillon.v1.JobService"} {
-		res, err := health.Check(t.Context(), &grpchealth.CheckRequest{Service: service})
-		if err != nil || res.Status != grpchealth.StatusServing {
+		res, err := check(service)
+		if err != nil || res != healthv1.HealthCheckResponse_SERVING {
 			t.Errorf("%q: %v, %v", service, res, err)
 		}
 	}
-	if _, err := health.Check(t.Context(), &grpchealth.CheckRequest{Service: "nothing"}); connect.CodeOf(err) != connect.CodeNotFound {
+	if _, err := check("nothing"); connect.CodeOf(err) != connect.CodeNotFound {
 		t.Errorf("an unknown service: %v", err)
 	}
 	reason = errors.New("clock held")
-	if res, err := health.Check(t.Context(), &grpchealth.CheckRequest{}); err != nil || res.Status != grpchealth.StatusNotServing {
+	if res, err := check(""); err != nil || res != healthv1.HealthCheckResponse_NOT_SERVING {
 		t.Errorf("not ready: %v, %v", res, err)
 	}
-	stream := grpcreflect.NewClient(a.client, a.url, connect.WithGRPC()).NewStream(t.Context())
+	if res := a.json(a.do("POST", healthCheck, "{}")); res["status"] != "SERVING_STATUS_NOT_SERVING" {
+		t.Errorf("in JSON: %v", res)
+	}
+	stream := grpcreflect.NewClient(grpc).NewStream(t.Context())
 	names, err := stream.ListServices()
 	if err != nil || len(names) != len(serviceNames())+1 {
 		t.Errorf("reflection lists %v, %v", names, err)
@@ -352,10 +364,12 @@ func TestHealthAndReflection(t *testing.T) {
 		}
 		return true
 	})
-	if files, err := stream.FileContainingSymbol("carillon.v1.WorkerService"); err != nil || len(files) == 0 {
-		t.Errorf("reflection has no schema of WorkerService: %v", err)
+	for _, name := range []protoreflect.FullName{"carillon.v1.WorkerService", "grpc.health.v1.Health"} {
+		if files, err := stream.FileContainingSymbol(name); err != nil || len(files) == 0 {
+			t.Errorf("reflection has no schema of %s: %v", name, err)
+		}
 	}
-	if _, err := stream.Close(); err != nil {
+	if err := stream.Close(); err != nil {
 		t.Error(err)
 	}
 }
@@ -393,4 +407,25 @@ func serviceNames() (names []string) {
 		names = append(names, string(m.Parent().FullName()))
 	}
 	return slices.Compact(names)
+}
+
+func TestRetryAfterIsAHeaderInConnectAndATrailerInGRPC(t *testing.T) {
+	b := newFakeBackend(1)
+	b.full = map[string]string{limits.DefaultName: backend.DiskReserveReason("n2")}
+	a := newAPI(t, b, Options{ClusterID: "c1"})
+	for _, seenEpoch := range []string{"", "c1/2"} { // refused by the handler, and before it
+		for name, option := range map[string]connecthttp.Option{"connect": connecthttp.WithProtoJSON(), "grpc": connecthttp.WithGRPC()} {
+			ctx, info := connect.NewClientContext(t.Context())
+			info.RequestHeader().Set(failoverepoch.Header, seenEpoch)
+			jobs := carillonv1connect.NewJobServiceClient(testrpc.Client(a.client, a.url, option))
+			_, err := jobs.CreateJob(ctx, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: in(time.Hour)}})
+			metadata := info.ResponseHeader()
+			if name == "grpc" {
+				metadata = info.ResponseTrailer()
+			}
+			if !metadata.Has("Retry-After") {
+				t.Errorf("%s: %v has no Retry-After", name, err)
+			}
+		}
+	}
 }

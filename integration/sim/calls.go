@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
@@ -55,33 +55,25 @@ type nodeClient struct {
 
 type nodeService = clusterv1connect.NodeServiceHandler
 
-func (cl *nodeClient) Propose(
-	ctx context.Context, req *connect.Request[clusterv1.ProposeRequest],
-) (*connect.Response[clusterv1.ProposeResponse], error) {
+func (cl *nodeClient) Propose(ctx context.Context, req *clusterv1.ProposeRequest) (*clusterv1.ProposeResponse, error) {
 	cl.from.c.count(CommandForwarded)
-	return invoke(ctx, cl, req.Msg, nodeService.Propose)
+	return invoke(ctx, cl, req, nodeService.Propose)
 }
 
-func (cl *nodeClient) Poll(
-	ctx context.Context, req *connect.Request[clusterv1.PollRequest],
-) (*connect.Response[clusterv1.PollResponse], error) {
-	if req.Msg.WaitMs > 0 {
+func (cl *nodeClient) Poll(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error) {
+	if req.WaitMs > 0 {
 		cl.from.c.count(waitedAtHome)
 	}
-	return invoke(ctx, cl, req.Msg, nodeService.Poll)
+	return invoke(ctx, cl, req, nodeService.Poll)
 }
 
-func (cl *nodeClient) Held(
-	ctx context.Context, req *connect.Request[clusterv1.HeldRequest],
-) (*connect.Response[clusterv1.HeldResponse], error) {
-	return invoke(ctx, cl, req.Msg, nodeService.Held)
+func (cl *nodeClient) Held(ctx context.Context, req *clusterv1.HeldRequest) (*clusterv1.HeldResponse, error) {
+	return invoke(ctx, cl, req, nodeService.Held)
 }
 
-func (cl *nodeClient) Release(
-	ctx context.Context, req *connect.Request[clusterv1.ReleaseRequest],
-) (*connect.Response[clusterv1.ReleaseResponse], error) {
+func (cl *nodeClient) Release(ctx context.Context, req *clusterv1.ReleaseRequest) (*clusterv1.ReleaseResponse, error) {
 	cl.from.c.count(ReleaseForwarded)
-	return invoke(ctx, cl, req.Msg, nodeService.Release)
+	return invoke(ctx, cl, req, nodeService.Release)
 }
 
 // message is a pointer to a protobuf message.
@@ -108,8 +100,8 @@ func reencode[T any, Ptr message[T]](c *cluster, msg *T) *T {
 // outlive the call.
 func invoke[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 	ctx context.Context, cl *nodeClient, req *Req,
-	method func(nodeService, context.Context, *connect.Request[Req]) (*connect.Response[Res], error),
-) (*connect.Response[Res], error) {
+	method func(nodeService, context.Context, *Req) (*Res, error),
+) (*Res, error) {
 	from, c := cl.from, cl.from.c
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -122,18 +114,18 @@ func invoke[Req, Res any, ReqPtr message[Req], ResPtr message[Res]](
 
 	x := &exchange{parent: exchangeOf(ctx)}
 	defer func() { x.over = true }()
-	var res *connect.Response[Res]
+	var res *Res
 	var failure error
 	reset := func() { failure = errReset }
 	deadline, _ := ctx.Deadline()
 	timeout, life, req := deadline.Sub(env{from}.Now()), to.life, reencode[Req, ReqPtr](c, req)
 	c.net.transmit(from, to, reset, func() {
 		to.serve(from, x, timeout, func(ctx context.Context) {
-			out, err := method(to.routing.service, ctx, connect.NewRequest(req))
+			out, err := method(to.routing.service, ctx, req)
 			if err == nil {
-				out = connect.NewResponse(reencode[Res, ResPtr](c, out.Msg))
+				out = reencode[Res, ResPtr](c, out)
 			} else {
-				err = connect.NewWireError(connect.CodeOf(err), errors.New(err.Error()))
+				err = connect.NewError(connect.CodeOf(err), err.Error()).WithRemote()
 			}
 			c.net.transmit(to, from, reset, func() { res, failure = out, err })
 		})

@@ -8,7 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	api "github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -33,50 +34,53 @@ type clients struct {
 }
 
 func newClients(handler http.Handler) *clients {
-	const base = "http://localhost"
-	t, uncompressed := inProcess{handler}, connect.WithAcceptCompression("gzip", nil, nil)
+	c := connect.NewClient(connecthttp.NewTransport(inProcess{handler}, "http://localhost",
+		connecthttp.WithCompressors(), connecthttp.WithReadMaxBytes(0)))
 	return &clients{
-		Access:     api.NewAccessServiceClient(t, base, uncompressed),
-		Activity:   api.NewActivityServiceClient(t, base, uncompressed),
-		Audit:      api.NewAuditServiceClient(t, base, uncompressed),
-		Backlog:    api.NewBacklogServiceClient(t, base, uncompressed),
-		Cluster:    api.NewClusterServiceClient(t, base, uncompressed),
-		Events:     api.NewEventServiceClient(t, base, uncompressed),
-		Executions: api.NewExecutionServiceClient(t, base, uncompressed),
-		Jobs:       api.NewJobServiceClient(t, base, uncompressed),
-		Journals:   api.NewJournalServiceClient(t, base, uncompressed),
-		Pauses:     api.NewPauseServiceClient(t, base, uncompressed),
-		Queues:     api.NewQueueServiceClient(t, base, uncompressed),
-		Scaling:    api.NewScalingServiceClient(t, base, uncompressed),
-		Schedules:  api.NewScheduleServiceClient(t, base, uncompressed),
-		Tenants:    api.NewTenantServiceClient(t, base, uncompressed),
+		Access:     api.NewAccessServiceClient(c),
+		Activity:   api.NewActivityServiceClient(c),
+		Audit:      api.NewAuditServiceClient(c),
+		Backlog:    api.NewBacklogServiceClient(c),
+		Cluster:    api.NewClusterServiceClient(c),
+		Events:     api.NewEventServiceClient(c),
+		Executions: api.NewExecutionServiceClient(c),
+		Jobs:       api.NewJobServiceClient(c),
+		Journals:   api.NewJournalServiceClient(c),
+		Pauses:     api.NewPauseServiceClient(c),
+		Queues:     api.NewQueueServiceClient(c),
+		Scaling:    api.NewScalingServiceClient(c),
+		Schedules:  api.NewScheduleServiceClient(c),
+		Tenants:    api.NewTenantServiceClient(c),
 	}
 }
 
 // call makes an API call as the visitor: call(r, r.api.Jobs.GetJob, &v1.GetJobRequest{Id: id}).
-func call[Req, Res any](r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req) (*Res, error) {
-	res, err := method(r.ctx, connect.NewRequest(req))
-	if retry, ok := r.staleRetry(req, err); ok {
-		res, err = method(r.ctx, connect.NewRequest(retry.(*Req)))
+func call[Req, Res any](r *request, method func(context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
+	return callWith(r, "", method, req)
+}
+
+// callWith is call with a value for the header that asks for redaction, unless that is empty.
+func callWith[Req, Res any](r *request, redact string, method func(context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
+	ctx, info := connect.NewClientContext(r.ctx)
+	if redact != "" {
+		info.RequestHeader().Set("Carillon-Redact", redact)
 	}
-	if err != nil {
-		return nil, err
+	res, err := method(ctx, req)
+	if connect.CodeOf(err) == connect.CodeUnavailable && info.ResponseHeader().Has("Carillon-Isolated") {
+		if retry, ok := r.staleRetry(req); ok {
+			return method(ctx, retry.(*Req))
+		}
 	}
-	return res.Msg, nil
+	return res, err
 }
 
 // callRedacted is call for a response whose payloads, results and error text are not shown. The API leaves them out where returning
 // them would be recorded as a payload read.
-func callRedacted[Req, Res any](
-	r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req,
-) (*Res, error) {
-	return call(r, func(ctx context.Context, out *connect.Request[Req]) (*connect.Response[Res], error) {
-		redactAudited(out.Header())
-		return method(ctx, out)
-	}, req)
+func callRedacted[Req, Res any](r *request, method func(context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
+	return callWith(r, redactAudited, method, req)
 }
 
-func redactAudited(h http.Header) { h.Set("Carillon-Redact", "audited") }
+const redactAudited = "audited"
 
 // caller is the visitor on whose behalf calls are made. It also collects their warnings.
 type caller struct {
@@ -123,7 +127,7 @@ func (t inProcess) Do(out *http.Request) (*http.Response, error) {
 		in.Header[name] = c.origin.Header[name]
 	}
 	if c.withholdsAudited {
-		redactAudited(in.Header)
+		in.Header.Set("Carillon-Redact", redactAudited)
 	}
 	if in.Body == nil {
 		in.Body = http.NoBody

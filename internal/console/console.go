@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
@@ -73,7 +73,7 @@ func (s slots) acquire(ctx context.Context, what string) error {
 	case s <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("this node is serving too many %s", what))
+		return connect.Errorf(connect.CodeUnavailable, "this node is serving too many %s", what)
 	}
 }
 
@@ -158,7 +158,7 @@ func (c *console) dispatch(r *request) error {
 	}
 	switch {
 	case !exists:
-		return connect.NewError(connect.CodeNotFound, fmt.Errorf("the console has no page %.100q", r.name))
+		return connect.Errorf(connect.CodeNotFound, "the console has no page %.100q", r.name)
 	case handle == nil && isRead(r.in): // the address of a confirmation page was opened again
 		redirect(r.w, r.link(""))
 		return nil

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"

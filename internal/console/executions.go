@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -2,11 +2,10 @@ package console
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	api "github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
@@ -17,8 +16,8 @@ type failingActivity struct {
 	code connect.Code
 }
 
-func (a failingActivity) ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error) {
-	return nil, connect.NewError(a.code, errors.New("too many requests"))
+func (a failingActivity) ExplainJob(context.Context, *v1.ExplainJobRequest) (*v1.ExplainJobResponse, error) {
+	return nil, connect.NewError(a.code, "too many requests")
 }
 
 func TestAFailedExplanationIsReportedUnlessItIsExpected(t *testing.T) {

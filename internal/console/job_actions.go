@@ -2,11 +2,10 @@ package console
 
 import (
 	"cmp"
-	"errors"
 	"strconv"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -158,7 +157,7 @@ func deleteJob(r *request) error {
 	case err != nil && connect.CodeOf(err) != connect.CodeNotFound:
 		return err
 	case err == nil && strconv.FormatUint(job.Incarnation, 10) != r.value("incarnation"):
-		return connect.NewError(connect.CodeAborted, errors.New("another job has been created with this id; it was not deleted"))
+		return connect.NewError(connect.CodeAborted, "another job has been created with this id; it was not deleted")
 	}
 	req := &v1.DeleteJobRequest{Tenant: r.tenant, Id: r.value("id"), ExpectedVersion: version, IdempotencyKey: r.requestID()}
 	if _, err := callRedacted(r, r.api.Jobs.DeleteJob, req); err != nil {

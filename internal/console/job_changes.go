@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/carillon-scheduler/carillon/cron"
@@ -126,7 +126,7 @@ func jobEditPage(r *request) error {
 		editor.Job, editor.Form, queue = editedJobOf(res.Job), jobform.Open(res.Job, r.zone.Name()), res.Job.Queue
 	}
 	if !r.can(access.Write, r.tenant, queue) {
-		return connect.NewError(connect.CodePermissionDenied, fmt.Errorf("you may not create or edit jobs here, in the tenant %s", r.tenant))
+		return connect.Errorf(connect.CodePermissionDenied, "you may not create or edit jobs here, in the tenant %s", r.tenant)
 	}
 	return editor.render(r, http.StatusOK)
 }
@@ -192,12 +192,11 @@ func (e *jobEditor) update(r *request) error {
 	if stored.Job.Incarnation != e.Job.incarnation || e.Job.version == 0 {
 		return e.rebase(r)
 	}
-	update := connect.NewRequest(&v1.UpdateJobRequest{
+	update := &v1.UpdateJobRequest{
 		Tenant: r.tenant, Id: e.Job.ID, Job: patch, UpdateMask: &fieldmaskpb.FieldMask{Paths: mask},
 		ExpectedVersion: e.Job.version, IdempotencyKey: r.requestID(),
-	})
-	redactAudited(update.Header())
-	_, err = r.api.Jobs.UpdateJob(r.ctx, update)
+	}
+	_, err = callRedacted(r, r.api.Jobs.UpdateJob, update)
 	// The second code means that the user went back to a form that had been saved, and changed it again.
 	if code := connect.CodeOf(err); code == connect.CodeAborted || code == connect.CodeAlreadyExists {
 		return e.rebase(r)

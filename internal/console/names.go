@@ -7,20 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/internal/text/jobtitle"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // callForNames is callRedacted for a response whose summaries are shown. Only a task or command in them counts as a payload read.
-func callForNames[Req, Res any](
-	r *request, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req,
-) (*Res, error) {
-	return call(r, func(ctx context.Context, out *connect.Request[Req]) (*connect.Response[Res], error) {
-		out.Header().Set("Carillon-Redact", "audited-except-summary")
-		return method(ctx, out)
-	}, req)
+func callForNames[Req, Res any](r *request, method func(context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
+	return callWith(r, "audited-except-summary", method, req)
 }
 
 // jobName is a job as the parts in parts-names.html show it.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -10,8 +10,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -60,9 +61,8 @@ func problemOf(err error) *problem {
 	}
 	p.Message, p.Fields = sentence(messageOf(err)), map[string]string{}
 	if apiErr, ok := errors.AsType[*connect.Error](err); ok {
-		for _, detail := range apiErr.Details() {
-			value, _ := detail.Value() // a detail of an unknown type has nothing to show
-			if v, ok := value.(*v1.FieldViolation); ok {
+		for _, detail := range rpcerror.Details(apiErr) {
+			if v, ok := detail.(*v1.FieldViolation); ok {
 				p.Fields[v.Field] = cmp.Or(p.Fields[v.Field], v.Description)
 			}
 		}
@@ -81,7 +81,7 @@ func missingNotice(what string, err error) string {
 
 // badInput returns the error for a value that the console itself rejects.
 func badInput(format string, args ...any) error {
-	return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf(format, args...))
+	return rpcerror.Wrap(connect.CodeInvalidArgument, fmt.Errorf(format, args...))
 }
 
 // messageOf returns the text of an error without the API's code.

@@ -1,12 +1,11 @@
 package console
 
 import (
-	"errors"
 	"net/http"
 	"strconv"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/console/jobform"
@@ -23,7 +22,7 @@ type retryForm struct {
 func queueRetryPage(r *request) error {
 	name := r.value("name")
 	if !r.can(access.Operate, access.All, name) {
-		return connect.NewError(connect.CodePermissionDenied, errors.New("changing a queue's retry policy needs the operator role for all of its jobs"))
+		return connect.NewError(connect.CodePermissionDenied, "changing a queue's retry policy needs the operator role for all of its jobs")
 	}
 	res, err := call(r, r.api.Queues.GetQueue, &v1.GetQueueRequest{Name: name})
 	if err != nil && connect.CodeOf(err) != connect.CodeNotFound {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"golang.org/x/sync/errgroup"
 
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -75,7 +75,7 @@ func (s settingsStore) save(r *request, values proto.Message, fields ...string) 
 		return name != "resume_rule" && !settingOf(current, name).Equal(settingOf(settings, name))
 	}
 	if slices.ContainsFunc(fields, differs) {
-		return connect.NewError(connect.CodeAborted, fmt.Errorf("the %s's settings were changed after you opened the page, so nothing was saved", s.noun))
+		return connect.Errorf(connect.CodeAborted, "the %s's settings were changed after you opened the page, so nothing was saved", s.noun)
 	}
 	return nil
 }
@@ -228,7 +228,7 @@ type limitsForm struct {
 
 func (s settingsStore) limitsPage(r *request, fields []limitField, isAllowed bool) error {
 	if !isAllowed {
-		return connect.NewError(connect.CodePermissionDenied, fmt.Errorf("changing a %s's limits needs the operator role for all of its jobs", s.noun))
+		return connect.Errorf(connect.CodePermissionDenied, "changing a %s's limits needs the operator role for all of its jobs", s.noun)
 	}
 	settings, err := s.get()
 	if connect.CodeOf(err) == connect.CodeNotFound {

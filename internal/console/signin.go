@@ -7,9 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -50,13 +51,13 @@ func (r *request) identify() error {
 func withoutSession(renewalErr error) error {
 	switch {
 	case renewalErr == nil:
-		return connect.NewError(connect.CodeUnauthenticated, access.ErrNoCredentials)
+		return rpcerror.Wrap(connect.CodeUnauthenticated, access.ErrNoCredentials)
 	case errors.Is(renewalErr, access.ErrUnverifiable): // a redirect would lose a submitted form
 		p := providerProblem(renewalErr)
 		p.Title, p.Hint = "Your session cannot be renewed now", "Reload this page in a moment, or use a token at "+Path+"sign-in."
 		return p
 	}
-	return connect.NewError(connect.CodeUnauthenticated, errors.New(messageOf(renewalErr)))
+	return connect.NewError(connect.CodeUnauthenticated, messageOf(renewalErr))
 }
 
 // principalOf returns the permissions that the API applies to a caller. The console uses them only to hide what would be refused.

@@ -1,19 +1,14 @@
 package console
 
 import (
-	"errors"
-
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// staleRetry returns req as a stale read, if an isolated node has rejected it with err and the page only displays the response. A live
-// refresh is not retried, because it would replace newer data without a notice.
-func (r *request) staleRetry(req any, err error) (retry any, ok bool) {
-	failure, ok := errors.AsType[*connect.Error](err)
-	if !ok || failure.Code() != connect.CodeUnavailable || failure.Meta().Get("Carillon-Isolated") == "" ||
-		!routes[r.name].allowsStale || r.in.Header.Get(refreshHeader) != "" {
+// staleRetry returns req, which an isolated node has rejected, as a stale read if the page only displays the response. A live refresh is
+// not retried, because it would replace newer data without a notice.
+func (r *request) staleRetry(req any) (retry any, ok bool) {
+	if !routes[r.name].allowsStale || r.in.Header.Get(refreshHeader) != "" {
 		return nil, false
 	}
 	if list, ok := req.(interface{ GetNewestFirst() bool }); ok && list.GetNewestFirst() { // that order needs the leaders

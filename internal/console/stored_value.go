@@ -5,13 +5,12 @@ import (
 	"cmp"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"mime"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
@@ -124,7 +123,7 @@ func downloadValue(r *request) error {
 
 func (r *request) sendValue(filename string, data []byte, isRedacted bool) error {
 	if isRedacted {
-		return connect.NewError(connect.CodePermissionDenied, errors.New("a download needs permission to read payloads"))
+		return connect.NewError(connect.CodePermissionDenied, "a download needs permission to read payloads")
 	}
 	r.w.Header().Set("Content-Type", "application/octet-stream")
 	r.w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": filename}))

@@ -2,14 +2,13 @@ package console
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -94,7 +93,7 @@ func tokensPage(r *request) (err error) {
 
 func tokenCreatePage(r *request) error {
 	if !r.can(access.Administer, access.All, access.All) {
-		return connect.NewError(connect.CodePermissionDenied, errors.New("creating a token needs the admin role"))
+		return connect.NewError(connect.CodePermissionDenied, "creating a token needs the admin role")
 	}
 	r.form = pairs("role", "viewer", "tenants", access.All, "queues", access.All, "lifetime", "90d")
 	return r.render("token-create", "Create a token", (*problem)(nil))

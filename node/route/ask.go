@@ -4,8 +4,6 @@ import (
 	"context"
 	"net/http"
 
-	"connectrpc.com/connect"
-
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
@@ -20,12 +18,12 @@ type Asker struct {
 
 // Probe asks the node at addr (host:port) for its identity.
 func (a Asker) Probe(ctx context.Context, addr string, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
-	return message(a.client(addr).Probe(ctx, connect.NewRequest(req)))
+	return a.client(addr).Probe(ctx, req)
 }
 
 // Join asks the node at addr to admit this one.
 func (a Asker) Join(ctx context.Context, addr string, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
-	return message(a.client(addr).Join(ctx, connect.NewRequest(req)))
+	return a.client(addr).Join(ctx, req)
 }
 
 func (a Asker) client(addr string) clusterv1connect.NodeServiceClient {
@@ -34,12 +32,4 @@ func (a Asker) client(addr string) clusterv1connect.NodeServiceClient {
 		scheme = "https"
 	}
 	return NewClient(a.HTTP, scheme, addr)
-}
-
-// message unwraps a response.
-func message[T any](res *connect.Response[T], err error) (*T, error) {
-	if err != nil {
-		return nil, err
-	}
-	return res.Msg, nil
 }

@@ -3,20 +3,22 @@ package route
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"runtime/debug"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"go.opentelemetry.io/otel/trace"
 	"go.opentelemetry.io/otel/trace/noop"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	"github.com/carillon-scheduler/carillon/node/replica"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -84,12 +86,10 @@ func TrackDelivery(ctx context.Context) (_ context.Context, undelivered func()) 
 // serves every call from this node, and needs no shutdown of its own.
 func NewHandler(cfg HandlerConfig) (path string, handler http.Handler) {
 	s := newServer(cfg)
-	path, inner := clusterv1connect.NewNodeServiceHandler(s,
-		connect.WithCodec(codec.Proto{}),
-		connect.WithCompression("gzip", nil, nil),
-		connect.WithReadMaxBytes(maxMessageBytes),
-		connect.WithRecover(s.recovered),
-	)
+	calls := peerrpc.NewServer(s.recovering)
+	clusterv1connect.RegisterNodeServiceHandler(calls, s)
+	path, inner := peerrpc.Handler(calls,
+		connecthttp.WithCodecs(codec.Proto{}), connecthttp.WithCompressors(), connecthttp.WithReadMaxBytes(maxMessageBytes))
 	unary := httpserver.Limit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serve(inner, w, r) }), maxMessageBytes)
 	return path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == clusterv1connect.NodeServiceRowsProcedure {
@@ -139,97 +139,83 @@ func (s *server) serve(inner http.Handler, w http.ResponseWriter, r *http.Reques
 	}
 }
 
-// recovered logs a handler's panic and returns the error for the caller.
-func (s *server) recovered(_ context.Context, spec connect.Spec, _ http.Header, p any) error {
-	s.cfg.Logger.Error("handler panicked", slog.String("procedure", spec.Procedure), slog.Any("panic", p),
-		slog.String("stack", string(debug.Stack())))
-	return connect.NewError(connect.CodeInternal, errors.New("internal error"))
+// recovering is an interceptor that logs a handler's panic and returns an internal error to the caller.
+func (s *server) recovering(next connect.ServerFunc) connect.ServerFunc {
+	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) (err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				s.cfg.Logger.Error("handler panicked", "procedure", spec.Procedure, "panic", p, "stack", string(debug.Stack()))
+				err = connect.NewError(connect.CodeInternal, "internal error")
+			}
+		}()
+		return next(ctx, spec, stream)
+	}
 }
 
 // local returns this node's Local after checking that the call is addressed to this store.
 func (s *server) local(store string) (Local, error) {
 	if store != s.cfg.Self {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", s.cfg.Self, store))
+		return nil, connect.Errorf(connect.CodeFailedPrecondition, "this is store %s, not %s", s.cfg.Self, store)
 	}
 	if local := s.cfg.Local(); local != nil {
 		return local, nil
 	}
-	return nil, connect.NewError(connect.CodeUnavailable, errors.New("the node is starting"))
+	return nil, connect.NewError(connect.CodeUnavailable, "the node is starting")
 }
 
 // Probe, Join and NodeStatus delegate to Member.
-func (s *server) Probe(
-	ctx context.Context, req *connect.Request[clusterv1.ProbeRequest],
-) (*connect.Response[clusterv1.ProbeResponse], error) {
-	return response(s.cfg.Member.Probe(ctx, req.Msg))
+func (s *server) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
+	return s.cfg.Member.Probe(ctx, req)
 }
 
-func (s *server) Join(
-	ctx context.Context, req *connect.Request[clusterv1.JoinRequest],
-) (*connect.Response[clusterv1.JoinResponse], error) {
-	return response(s.cfg.Member.Join(ctx, req.Msg))
+func (s *server) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
+	return s.cfg.Member.Join(ctx, req)
 }
 
-func (s *server) NodeStatus(
-	ctx context.Context, req *connect.Request[clusterv1.NodeStatusRequest],
-) (*connect.Response[clusterv1.NodeStatusResponse], error) {
-	return response(s.cfg.Member.NodeStatus(ctx, req.Msg))
+func (s *server) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusRequest) (*clusterv1.NodeStatusResponse, error) {
+	return s.cfg.Member.NodeStatus(ctx, req)
 }
 
 // Transfer responds shortly before the caller's deadline with the results known by then.
-func (s *server) Transfer(
-	ctx context.Context, call *connect.Request[clusterv1.TransferRequest],
-) (*connect.Response[clusterv1.TransferResponse], error) {
-	if _, err := s.local(call.Msg.Store); err != nil {
+func (s *server) Transfer(ctx context.Context, req *clusterv1.TransferRequest) (*clusterv1.TransferResponse, error) {
+	if _, err := s.local(req.Store); err != nil {
 		return nil, err
 	}
-	if n := len(call.Msg.Handovers); n > maxHandovers {
-		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%d handovers; at most %d are allowed", n, maxHandovers))
+	if n := len(req.Handovers); n > maxHandovers {
+		return nil, connect.Errorf(connect.CodeInvalidArgument, "%d handovers; at most %d are allowed", n, maxHandovers)
 	}
 	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()
-	return response(s.cfg.Member.Transfer(ctx, call.Msg))
+	return s.cfg.Member.Transfer(ctx, req)
 }
 
 // Verification implements the service.
-func (s *server) Verification(
-	ctx context.Context, call *connect.Request[clusterv1.VerificationRequest],
-) (*connect.Response[clusterv1.VerificationResponse], error) {
-	if _, err := s.local(call.Msg.Store); err != nil {
+func (s *server) Verification(ctx context.Context, req *clusterv1.VerificationRequest) (*clusterv1.VerificationResponse, error) {
+	if _, err := s.local(req.Store); err != nil {
 		return nil, err
 	}
-	return response(s.cfg.Member.Verification(ctx, call.Msg))
-}
-
-func response[T any](msg *T, err error) (*connect.Response[T], error) {
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(msg), nil
+	return s.cfg.Member.Verification(ctx, req)
 }
 
 // Propose implements the service.
-func (s *server) Propose(
-	ctx context.Context, call *connect.Request[clusterv1.ProposeRequest],
-) (*connect.Response[clusterv1.ProposeResponse], error) {
-	req := call.Msg
+func (s *server) Propose(ctx context.Context, req *clusterv1.ProposeRequest) (*clusterv1.ProposeResponse, error) {
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err
 	}
 	if n := len(req.Commands); n > maxCallCommands {
-		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%d commands; at most %d are allowed", n, maxCallCommands))
+		return nil, connect.Errorf(connect.CodeInvalidArgument, "%d commands; at most %d are allowed", n, maxCallCommands)
 	}
 	cmds := make([]shard.Command, len(req.Commands))
 	for i, c := range req.Commands {
 		if c.Command == nil {
-			return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("command %d is missing", i))
+			return nil, connect.Errorf(connect.CodeInvalidArgument, "command %d is missing", i)
 		}
 		cmds[i] = shard.Command{Shard: c.Shard, Command: c.Command}
 	}
 	ctx, cancel := s.beforeDeadline(ctx)
 	defer cancel()
-	ctx, end := s.continueTrace(ctx, "propose", call)
+	ctx, end := s.continueTrace(ctx, "propose")
 	defer end()
 	res := &clusterv1.ProposeResponse{Outcomes: make([]*clusterv1.Outcome, len(cmds))}
 	for i, o := range proposeLocally(ctx, local, cmds, req.CanWait) {
@@ -238,7 +224,7 @@ func (s *server) Propose(
 		}
 		res.Outcomes[i] = encodeOutcome(&o)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // beforeDeadline returns a context that ends shortly before the caller's deadline, so that the outcomes known by then still
@@ -253,17 +239,14 @@ func (s *server) beforeDeadline(ctx context.Context) (context.Context, context.C
 }
 
 // Poll implements the service.
-func (s *server) Poll(
-	ctx context.Context, call *connect.Request[clusterv1.PollRequest],
-) (*connect.Response[clusterv1.PollResponse], error) {
-	req := call.Msg
+func (s *server) Poll(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error) {
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err
 	}
 	if s.cfg.Suspects != nil && s.cfg.Suspects(req.From) {
 		// A node that can send but not receive keeps polling, and every lease granted to it would be lost until it expires.
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the calling node cannot receive from this node"))
+		return nil, connect.NewError(connect.CodeUnavailable, "the calling node cannot receive from this node")
 	}
 	leases, err := local.Poll(ctx, backend.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights,
@@ -272,7 +255,7 @@ func (s *server) Poll(
 	})
 	inDoubt := errors.Is(err, dispatch.ErrInDoubt)
 	if err != nil && !inDoubt {
-		return nil, connect.NewError(pollCode(err), err)
+		return nil, rpcerror.Wrap(pollCode(err), err)
 	}
 	if fit := countFitting(leases); fit < len(leases) {
 		local.Release(leases[fit:])
@@ -280,7 +263,7 @@ func (s *server) Poll(
 	}
 	releaseIfUndelivered(ctx, local.Release, leases)
 	s.cfg.Poller().adopt(req, len(leases))
-	return connect.NewResponse(&clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}), nil
+	return &clusterv1.PollResponse{Executions: leases, More: local.Offers(req.Queues), InDoubt: inDoubt}, nil
 }
 
 // countFitting returns how many of the executions fit in one response. The first always fits.
@@ -322,26 +305,20 @@ func releaseIfUndelivered(ctx context.Context, release func([]*storagev1.Executi
 }
 
 // Held returns the live leases of a claim and ends its open poll. It grants none, so nothing is released if the response is lost.
-func (s *server) Held(
-	ctx context.Context, call *connect.Request[clusterv1.HeldRequest],
-) (*connect.Response[clusterv1.HeldResponse], error) {
-	req := call.Msg
+func (s *server) Held(ctx context.Context, req *clusterv1.HeldRequest) (*clusterv1.HeldResponse, error) {
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err
 	}
 	leases, shards, err := local.Held(req.ClaimId)
 	if err != nil {
-		return nil, connect.NewError(connect.CodeInternal, err)
+		return nil, rpcerror.Wrap(connect.CodeInternal, err)
 	}
-	return connect.NewResponse(&clusterv1.HeldResponse{Executions: leases[:countFitting(leases)], Shards: shards}), nil
+	return &clusterv1.HeldResponse{Executions: leases[:countFitting(leases)], Shards: shards}, nil
 }
 
 // Release implements the service.
-func (s *server) Release(
-	ctx context.Context, call *connect.Request[clusterv1.ReleaseRequest],
-) (*connect.Response[clusterv1.ReleaseResponse], error) {
-	req := call.Msg
+func (s *server) Release(ctx context.Context, req *clusterv1.ReleaseRequest) (*clusterv1.ReleaseResponse, error) {
 	local, err := s.local(req.Store)
 	if err != nil {
 		return nil, err
@@ -355,7 +332,7 @@ func (s *server) Release(
 	}
 	s.cfg.Poller().loadTemplates(context.WithoutCancel(ctx), local, leases)
 	local.Release(leases)
-	return connect.NewResponse(&clusterv1.ReleaseResponse{}), nil
+	return &clusterv1.ReleaseResponse{}, nil
 }
 
 // encodeLease returns the fields that identify a lease in a Release call.

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/internal/base/spans"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 )
@@ -156,21 +156,15 @@ func (p *peer) awaitSlot(ctx, attempt, life context.Context) error {
 }
 
 // call invokes a method of p.client through peer.call.
-func call[Req, Res any](
-	ctx context.Context, p *peer, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), req *Req,
-) (*Res, error) {
-	var res *connect.Response[Res]
+func call[Req, Res any](ctx context.Context, p *peer, method func(context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
+	var res *Res
 	if err := p.call(ctx, func(ctx context.Context) (err error) {
-		request := connect.NewRequest(req)
-		if spans.Recording(ctx) {
-			spans.Inject(ctx, request.Header())
-		}
-		res, err = method(ctx, request)
+		res, err = method(withTraceHeaders(ctx), req)
 		return err
 	}); err != nil {
 		return nil, err
 	}
-	return res.Msg, nil
+	return res, nil
 }
 
 // breakerError returns the error for a call that the breaker rejects.
@@ -202,7 +196,7 @@ func (e *callError) Unwrap() []error { return []error{&e.unavailable, e.err} }
 // hadNoEffect reports whether the peer responded that it did nothing. The handler uses these codes only before it starts any
 // work.
 func hadNoEffect(err error) bool {
-	if !connect.IsWireError(err) {
+	if !rpcerror.IsResponse(err) {
 		return false
 	}
 	switch connect.CodeOf(err) {
@@ -216,7 +210,7 @@ func hadNoEffect(err error) bool {
 // classify returns what a finished call reveals about the peer. ctx is the caller's context and attempt is the call's.
 func classify(ctx, attempt context.Context, err error, sent bool, took time.Duration) callResult {
 	switch {
-	case err == nil || connect.IsWireError(err):
+	case err == nil || rpcerror.IsResponse(err):
 		return responded
 	case errors.Is(ctx.Err(), context.Canceled):
 		return undecided

@@ -15,7 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/homes"
@@ -639,8 +639,8 @@ func TestAnAnswerHoldsNoMoreThanFits(t *testing.T) {
 			e.Result = make([]byte, maxResponseBytes/2-1000)
 		}
 		s := &server{cfg: HandlerConfig{Self: "a", Local: a.current}}
-		res, err := s.Poll(t.Context(), connect.NewRequest(&clusterv1.PollRequest{Store: "a", ClaimId: "c1", Queues: []string{"q"}, Max: 3}))
-		if err != nil || len(res.Msg.Executions) != 2 {
+		res, err := s.Poll(t.Context(), &clusterv1.PollRequest{Store: "a", ClaimId: "c1", Queues: []string{"q"}, Max: 3})
+		if err != nil || len(res.Executions) != 2 {
 			t.Fatalf("%v, %v", res, err)
 		}
 		if ready, leased := a.work.counts(); ready != 1 || leased != 2 {

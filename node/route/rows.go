@@ -10,9 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/regroup"
@@ -47,7 +48,7 @@ func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []
 			responding()
 			// HTTP/2 ignores the context while it waits for the next request, so close the stream. Receive reports any
 			// error.
-			stop := context.AfterFunc(ctx, func() { _ = rows.stream.CloseRequest() })
+			stop := context.AfterFunc(ctx, func() { _ = rows.stream.CloseSend() })
 			defer stop()
 			fnErr = fn(rows)
 			return rows.close()
@@ -68,7 +69,7 @@ func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []
 
 // rows is an fsm.Reader for a snapshot on another node. After an error, reads find nothing and close returns the error.
 type rows struct {
-	stream *connect.BidiStreamForClient[clusterv1.RowsRequest, clusterv1.RowsResponse]
+	stream clusterv1connect.NodeServiceRowsClientStream
 	// watchdog cancels the call when no response has arrived for attemptTimeout.
 	watchdog *time.Timer
 	// callerErr is the Err method of the caller's context, which ends slightly before the call's own. It is nil until the
@@ -81,10 +82,14 @@ type rows struct {
 var _ fsm.Reader = (*rows)(nil)
 
 func openRows(ctx context.Context, client clusterv1connect.NodeServiceClient, watchdog *time.Timer, open *clusterv1.RowsOpen) (*rows, error) {
-	r := &rows{stream: client.Rows(ctx), watchdog: watchdog, age: staleness.Unknown}
+	stream, err := client.Rows(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r := &rows{stream: stream, watchdog: watchdog, age: staleness.Unknown}
 	res := r.ask(&clusterv1.RowsRequest{Question: &clusterv1.RowsRequest_Open{Open: open}})
 	if r.err != nil {
-		return nil, errors.Join(r.err, r.stream.CloseResponse())
+		return nil, errors.Join(r.err, r.stream.Close())
 	}
 	if res.StalenessNs != nil {
 		r.age = staleness.Age{Duration: time.Duration(res.GetStalenessNs())}
@@ -150,14 +155,14 @@ func (r *rows) Scan(start, end []byte, fn func(key, value []byte) bool) {
 // close ends the call and returns its first error.
 func (r *rows) close() error {
 	if r.err == nil {
-		r.err = r.stream.CloseRequest()
+		r.err = r.stream.CloseSend()
 	}
 	if r.err == nil {
 		if _, err := r.stream.Receive(); !errors.Is(err, io.EOF) {
 			r.err = err
 		}
 	}
-	if err := r.stream.CloseResponse(); r.err == nil {
+	if err := r.stream.Close(); r.err == nil {
 		r.err = err
 	}
 	return r.err
@@ -187,14 +192,14 @@ func (q rowsBody) Read(p []byte) (int, error) {
 }
 
 // Rows implements the service.
-func (s *server) Rows(ctx context.Context, stream *connect.BidiStream[clusterv1.RowsRequest, clusterv1.RowsResponse]) error {
+func (s *server) Rows(ctx context.Context, stream clusterv1connect.NodeServiceRowsServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
 		return err
 	}
 	open := first.GetOpen()
 	if open == nil {
-		return connect.NewError(connect.CodeInvalidArgument, errors.New("the first request must name the shard to open"))
+		return connect.NewError(connect.CodeInvalidArgument, "the first request must name the shard to open")
 	}
 	local, err := s.local(open.Store)
 	if err != nil {
@@ -206,7 +211,7 @@ func (s *server) Rows(ctx context.Context, stream *connect.BidiStream[clusterv1.
 		return nil
 	}))
 	if err != nil {
-		return connect.NewError(rowsCode(err), err)
+		return rpcerror.Wrap(rowsCode(err), err)
 	}
 	return callErr
 }
@@ -224,7 +229,7 @@ func rowsCode(err error) connect.Code {
 }
 
 // serveReads responds to read requests until the caller closes the stream.
-func serveReads(r fsm.Reader, stream *connect.BidiStream[clusterv1.RowsRequest, clusterv1.RowsResponse]) error {
+func serveReads(r fsm.Reader, stream clusterv1connect.NodeServiceRowsServerStream) error {
 	res := &clusterv1.RowsResponse{} // The first response confirms that the snapshot is open.
 	if age := staleness.Of(r); !age.IsUnknown {
 		res.StalenessNs = new(age.Duration.Nanoseconds())
@@ -246,7 +251,7 @@ func serveReads(r fsm.Reader, stream *connect.BidiStream[clusterv1.RowsRequest, 
 		case *clusterv1.RowsRequest_Scan:
 			res = pageOf(r, ask.Scan)
 		default:
-			return connect.NewError(connect.CodeInvalidArgument, errors.New("the request is neither a get nor a scan"))
+			return connect.NewError(connect.CodeInvalidArgument, "the request is neither a get nor a scan")
 		}
 	}
 }

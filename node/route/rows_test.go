@@ -256,13 +256,16 @@ func TestQuestionsThatAreNone(t *testing.T) {
 			"a row at once": {Question: &clusterv1.RowsRequest_Get{Get: []byte("k0001")}},
 			"another store": {Question: &clusterv1.RowsRequest_Open{Open: &clusterv1.RowsOpen{Store: "t", Shard: 3}}},
 		} {
-			stream := p.client.Rows(t.Context())
+			stream, err := p.client.Rows(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
 			_ = stream.Send(first) // what is wrong comes with the answer
 			if _, err := stream.Receive(); err == nil {
 				t.Errorf("%s: it was answered", name)
 			}
-			_ = stream.CloseRequest()
-			_ = stream.CloseResponse()
+			_ = stream.CloseSend()
+			_ = stream.Close()
 		}
 	})
 }

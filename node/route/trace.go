@@ -2,8 +2,10 @@ package route
 
 import (
 	"context"
+	"maps"
+	"net/http"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
@@ -36,10 +38,29 @@ func traced(
 }
 
 // continueTrace starts the span of a call from another node, if both nodes are recording the trace. The caller must call end.
-func (s *server) continueTrace(ctx context.Context, name string, call connect.AnyRequest) (_ context.Context, end func()) {
-	if spans.IsNoop(s.cfg.Tracer) || call.Header().Get("Traceparent") == "" {
+func (s *server) continueTrace(ctx context.Context, name string) (_ context.Context, end func()) {
+	if spans.IsNoop(s.cfg.Tracer) {
 		return ctx, func() {}
 	}
-	ctx, span := s.cfg.Tracer.Start(spans.Extract(ctx, call.Header()), name, trace.WithSpanKind(trace.SpanKindServer))
+	info, isHTTP := connect.CallInfoForServerContext(ctx)
+	if !isHTTP || !info.RequestHeader().Has("Traceparent") {
+		return ctx, func() {}
+	}
+	header := maps.Collect(info.RequestHeader().All())
+	ctx, span := s.cfg.Tracer.Start(spans.Extract(ctx, header), name, trace.WithSpanKind(trace.SpanKindServer))
 	return ctx, func() { span.End() }
+}
+
+// withTraceHeaders returns a context whose calls to other nodes carry the trace, if it is being recorded.
+func withTraceHeaders(ctx context.Context) context.Context {
+	if !spans.Recording(ctx) {
+		return ctx
+	}
+	header := http.Header{}
+	spans.Inject(ctx, header)
+	ctx, info := connect.NewClientContext(ctx)
+	for name, values := range header {
+		info.RequestHeader().SetValues(name, values)
+	}
+	return ctx
 }

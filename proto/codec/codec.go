@@ -4,8 +4,10 @@
 package codec
 
 import (
+	"bytes"
+	"context"
 	"fmt"
-	"slices"
+	"io"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -24,26 +26,57 @@ type vtMessage interface {
 func (Proto) Name() string { return "proto" }
 
 // Marshal encodes a message.
-func (c Proto) Marshal(message any) ([]byte, error) { return c.MarshalAppend(nil, message) }
+func (Proto) Marshal(message any) ([]byte, error) { return marshal(new(bytes.Buffer), message) }
 
-// MarshalAppend lets Connect encode into its pooled buffers.
-func (Proto) MarshalAppend(dst []byte, message any) ([]byte, error) {
+// MarshalWrite encodes a message directly into dst if that is a buffer, as Connect's pooled ones are.
+func (Proto) MarshalWrite(_ context.Context, dst io.Writer, message any) error {
+	buffer, ok := dst.(*bytes.Buffer)
+	if !ok {
+		buffer = new(bytes.Buffer)
+	}
+	data, err := marshal(buffer, message)
+	if err == nil {
+		_, err = dst.Write(data)
+	}
+	return err
+}
+
+// marshal encodes a message into the spare capacity of buffer.
+func marshal(buffer *bytes.Buffer, message any) ([]byte, error) {
 	switch m := message.(type) {
 	case vtMessage:
-		size, at := m.SizeVT(), len(dst)
-		dst = slices.Grow(dst, size)[:at+size]
-		n, err := m.MarshalToSizedBufferVT(dst[at:])
+		size := m.SizeVT()
+		buffer.Grow(size)
+		data := buffer.AvailableBuffer()[:size]
+		n, err := m.MarshalToSizedBufferVT(data)
 		if err == nil && n != size {
 			err = fmt.Errorf("wrote %d of %d bytes", n, size)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("marshal %T: %w", message, err)
 		}
-		return dst, nil
+		return data, nil
 	case proto.Message:
-		return proto.MarshalOptions{}.MarshalAppend(dst, m)
+		return proto.MarshalOptions{}.MarshalAppend(buffer.AvailableBuffer(), m)
 	}
 	return nil, fmt.Errorf("marshal %T: not a protobuf message", message)
+}
+
+// UnmarshalRead decodes the message in src.
+func (c Proto) UnmarshalRead(_ context.Context, src io.Reader, message any) error {
+	return Decode(src, message, c.Unmarshal)
+}
+
+// Decode calls unmarshal with the contents of src. It does not copy a buffer, so unmarshal must copy what it keeps.
+func Decode(src io.Reader, message any, unmarshal func(data []byte, message any) error) error {
+	if buffer, ok := src.(*bytes.Buffer); ok {
+		return unmarshal(buffer.Next(buffer.Len()), message)
+	}
+	data, err := io.ReadAll(src)
+	if err != nil {
+		return err
+	}
+	return unmarshal(data, message)
 }
 
 // Unmarshal copies what it keeps: data is one of Connect's pooled buffers.

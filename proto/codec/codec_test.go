@@ -1,6 +1,7 @@
 package codec
 
 import (
+	"bytes"
 	"testing"
 	"time"
 
@@ -26,7 +27,9 @@ func TestCodecWritesWhatTheStandardOneReads(t *testing.T) {
 		sample(), &carillonv1.ClaimRequest{}, &carillonv1.Queue{Name: "q", Labels: map[string]string{"a": "b"}},
 		&carillonv1.ListQueuesResponse{Queues: []*carillonv1.Queue{{Name: "q"}}},
 	} {
-		body, err := Proto{}.MarshalAppend([]byte("before"), message)
+		buffer := bytes.NewBufferString("before")
+		err := Proto{}.MarshalWrite(t.Context(), buffer, message)
+		body := buffer.Bytes()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +42,7 @@ func TestCodecWritesWhatTheStandardOneReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		read = message.ProtoReflect().New().Interface()
-		if err := (Proto{}).Unmarshal(body, read); err != nil || !proto.Equal(read, message) {
+		if err := (Proto{}).UnmarshalRead(t.Context(), bytes.NewReader(body), read); err != nil || !proto.Equal(read, message) {
 			t.Errorf("%T: read as %v, %v", message, read, err)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"os/exec"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/carillon-scheduler/carillon/client"

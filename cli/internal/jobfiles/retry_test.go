@@ -1,12 +1,12 @@
 package jobfiles
 
 import (
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -16,7 +16,7 @@ func TestAnExportFailsIfAQueuesPolicyCannotBeRead(t *testing.T) {
 	for code, isIgnored := range map[connect.Code]bool{connect.CodeNotFound: true, connect.CodePermissionDenied: true, connect.CodeInternal: false} {
 		t.Run(code.String(), func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				_ = connect.NewErrorWriter().Write(w, r, connect.NewError(code, errors.New("no queue")))
+				_ = connecthttp.NewErrorWriter().Write(w, r, connect.NewError(code, "no queue"))
 			}))
 			defer server.Close()
 			api, err := client.New(server.URL, client.WithTransport(server.Client()))

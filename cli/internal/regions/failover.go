@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"

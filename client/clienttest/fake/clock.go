@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -32,25 +32,25 @@ func (s clusterService) clock() *carillonv1.Clock {
 }
 
 func (s clusterService) GetClock(
-	context.Context, *connect.Request[carillonv1.GetClockRequest],
-) (*connect.Response[carillonv1.GetClockResponse], error) {
+	context.Context, *carillonv1.GetClockRequest,
+) (*carillonv1.GetClockResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return connect.NewResponse(&carillonv1.GetClockResponse{Clock: s.clock()}), nil
+	return &carillonv1.GetClockResponse{Clock: s.clock()}, nil
 }
 
 // AdvanceClock advances the clock by at most a day per call, and pretends that something fires every hour.
 func (s clusterService) AdvanceClock(
-	_ context.Context, req *connect.Request[carillonv1.AdvanceClockRequest],
-) (*connect.Response[carillonv1.AdvanceClockResponse], error) {
+	_ context.Context, req *carillonv1.AdvanceClockRequest,
+) (*carillonv1.AdvanceClockResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.virtual.IsZero() {
 		return nil, Fail(connect.CodeFailedPrecondition, "this server keeps its machine's time")
 	}
-	goal := s.virtual.Add(req.Msg.GetBy().AsDuration())
-	if req.Msg.GetTo() != nil {
-		goal = req.Msg.GetTo().AsTime()
+	goal := s.virtual.Add(req.GetBy().AsDuration())
+	if req.GetTo() != nil {
+		goal = req.GetTo().AsTime()
 	}
 	if goal.Before(s.virtual) {
 		return nil, Fail(connect.CodeFailedPrecondition, "the clock does not go back")
@@ -59,8 +59,8 @@ func (s clusterService) AdvanceClock(
 	if s.virtual = goal; goal.Sub(from) > fakeStep {
 		s.virtual = from.Add(fakeStep)
 	}
-	return connect.NewResponse(&carillonv1.AdvanceClockResponse{
+	return &carillonv1.AdvanceClockResponse{
 		Clock: s.clock(), Goal: timestamppb.New(goal), Done: s.virtual.Equal(goal),
 		Fired: uint64(s.virtual.Truncate(time.Hour).Sub(from.Truncate(time.Hour)) / time.Hour),
-	}), nil
+	}, nil
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -31,10 +31,10 @@ func (s clusterService) change(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if name != "n1" && name != "n2" && name != "n3" {
-		return nil, connect.NewError(connect.CodeNotFound, fmt.Errorf("there is no node or store %q", name))
+		return nil, connect.Errorf(connect.CodeNotFound, "there is no node or store %q", name)
 	}
 	if reason := refuse(); reason != "" {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("%s", reason))
+		return nil, connect.Errorf(connect.CodeFailedPrecondition, "%s", reason)
 	}
 	node := s.nodes[name]
 	if node == nil {
@@ -62,43 +62,43 @@ func (s clusterService) change(
 func never() string { return "" }
 
 func (s clusterService) DrainNode(
-	_ context.Context, req *connect.Request[carillonv1.DrainNodeRequest],
-) (*connect.Response[carillonv1.DrainNodeResponse], error) {
-	change, err := s.change(req.Msg.GetNode(), carillonv1.StoreState_STORE_STATE_DRAINING, never)
+	_ context.Context, req *carillonv1.DrainNodeRequest,
+) (*carillonv1.DrainNodeResponse, error) {
+	change, err := s.change(req.GetNode(), carillonv1.StoreState_STORE_STATE_DRAINING, never)
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&carillonv1.DrainNodeResponse{Change: change}), nil
+	return &carillonv1.DrainNodeResponse{Change: change}, nil
 }
 
 func (s clusterService) UndrainNode(
-	_ context.Context, req *connect.Request[carillonv1.UndrainNodeRequest],
-) (*connect.Response[carillonv1.UndrainNodeResponse], error) {
-	change, err := s.change(req.Msg.GetNode(), carillonv1.StoreState_STORE_STATE_UP, never)
+	_ context.Context, req *carillonv1.UndrainNodeRequest,
+) (*carillonv1.UndrainNodeResponse, error) {
+	change, err := s.change(req.GetNode(), carillonv1.StoreState_STORE_STATE_UP, never)
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&carillonv1.UndrainNodeResponse{Change: change}), nil
+	return &carillonv1.UndrainNodeResponse{Change: change}, nil
 }
 
 func (s clusterService) RemoveNode(
-	_ context.Context, req *connect.Request[carillonv1.RemoveNodeRequest],
-) (*connect.Response[carillonv1.RemoveNodeResponse], error) {
-	change, err := s.change(req.Msg.GetNode(), carillonv1.StoreState_STORE_STATE_GONE, s.livesUndrained(req.Msg.GetNode()))
+	_ context.Context, req *carillonv1.RemoveNodeRequest,
+) (*carillonv1.RemoveNodeResponse, error) {
+	change, err := s.change(req.GetNode(), carillonv1.StoreState_STORE_STATE_GONE, s.livesUndrained(req.GetNode()))
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&carillonv1.RemoveNodeResponse{Change: change}), nil
+	return &carillonv1.RemoveNodeResponse{Change: change}, nil
 }
 
 func (s clusterService) ReplaceStore(
-	_ context.Context, req *connect.Request[carillonv1.ReplaceStoreRequest],
-) (*connect.Response[carillonv1.ReplaceStoreResponse], error) {
-	change, err := s.change(req.Msg.GetNode(), carillonv1.StoreState_STORE_STATE_GONE, s.livesUndrained(req.Msg.GetNode()))
+	_ context.Context, req *carillonv1.ReplaceStoreRequest,
+) (*carillonv1.ReplaceStoreResponse, error) {
+	change, err := s.change(req.GetNode(), carillonv1.StoreState_STORE_STATE_GONE, s.livesUndrained(req.GetNode()))
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&carillonv1.ReplaceStoreResponse{Change: change}), nil
+	return &carillonv1.ReplaceStoreResponse{Change: change}, nil
 }
 
 // livesUndrained returns a refuse function for change that rejects a live node that still has replicas.
@@ -113,15 +113,15 @@ func (s clusterService) livesUndrained(name string) func() string {
 
 // TransferLeader knows only shard 1, which is led by n1 and has another replica on n2.
 func (s clusterService) TransferLeader(
-	_ context.Context, req *connect.Request[carillonv1.TransferLeaderRequest],
-) (*connect.Response[carillonv1.TransferLeaderResponse], error) {
+	_ context.Context, req *carillonv1.TransferLeaderRequest,
+) (*carillonv1.TransferLeaderResponse, error) {
 	res := &carillonv1.TransferLeaderResponse{}
-	shards := req.Msg.GetShards()
+	shards := req.GetShards()
 	if len(shards) == 0 {
 		shards = []uint32{1}
 	}
 	for _, shard := range shards {
-		t := &carillonv1.LeaderTransfer{Shard: shard, From: "n1", To: req.Msg.GetTo(), Done: true}
+		t := &carillonv1.LeaderTransfer{Shard: shard, From: "n1", To: req.GetTo(), Done: true}
 		if t.To == "" {
 			t.To = "n2"
 		}
@@ -130,7 +130,7 @@ func (s clusterService) TransferLeader(
 		}
 		res.Transfers = append(res.Transfers, t)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // hotSpots returns the n tenants and fairness keys with the most starts, or nil if there are none. All starts are reported as

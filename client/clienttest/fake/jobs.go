@@ -10,7 +10,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -47,25 +48,25 @@ type execution struct {
 type jobService struct{ *Server }
 
 func (s jobService) CreateJob(
-	_ context.Context, req *connect.Request[carillonv1.CreateJobRequest],
-) (*connect.Response[carillonv1.CreateJobResponse], error) {
-	r, err := s.create(req.Msg)
+	_ context.Context, req *carillonv1.CreateJobRequest,
+) (*carillonv1.CreateJobResponse, error) {
+	r, err := s.create(req)
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&carillonv1.CreateJobResponse{
+	return &carillonv1.CreateJobResponse{
 		Id: r.GetId(), Tenant: r.GetTenant(), Incarnation: r.GetIncarnation(), Version: r.GetVersion(),
 		CreateTime: r.GetCreateTime(), NextTime: r.GetNextTime(), NextTimes: r.GetNextTimes(), FiresPerDay: r.GetFiresPerDay(),
-	}), nil
+	}, nil
 }
 
 func (s jobService) BatchCreateJobs(
-	_ context.Context, req *connect.Request[carillonv1.BatchCreateJobsRequest],
-) (*connect.Response[carillonv1.BatchCreateJobsResponse], error) {
+	_ context.Context, req *carillonv1.BatchCreateJobsRequest,
+) (*carillonv1.BatchCreateJobsResponse, error) {
 	res := &carillonv1.BatchCreateJobsResponse{}
-	for i, item := range req.Msg.GetItems() {
-		if item.GetIdempotencyKey() == "" && req.Msg.GetRequestId() != "" {
-			item.IdempotencyKey = fmt.Sprintf("%s/%d", req.Msg.GetRequestId(), i)
+	for i, item := range req.GetItems() {
+		if item.GetIdempotencyKey() == "" && req.GetRequestId() != "" {
+			item.IdempotencyKey = fmt.Sprintf("%s/%d", req.GetRequestId(), i)
 		}
 		result := &carillonv1.BatchCreateJobsResult{}
 		r, err := s.create(item)
@@ -76,7 +77,7 @@ func (s jobService) BatchCreateJobs(
 		}
 		res.Results = append(res.Results, result)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // itemError converts a call's error to the error of one item in a batch.
@@ -87,7 +88,7 @@ func itemError(err error) *carillonv1.ItemError {
 	}
 	item := &carillonv1.ItemError{Code: failed.Code().String(), Message: failed.Message()}
 	for _, d := range failed.Details() {
-		switch v, err := d.Value(); d := v.(type) {
+		switch v, err := connectproto.UnmarshalErrorDetail(d); d := v.(type) {
 		case *carillonv1.FieldViolation:
 			item.Field = d.GetField()
 		case *carillonv1.IdempotencyConflict:
@@ -246,17 +247,17 @@ func (s *Server) find(tenant, id string) (*job, error) {
 }
 
 func (s jobService) GetJob(
-	_ context.Context, req *connect.Request[carillonv1.GetJobRequest],
-) (*connect.Response[carillonv1.GetJobResponse], error) {
+	_ context.Context, req *carillonv1.GetJobRequest,
+) (*carillonv1.GetJobResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j, err := s.find(req.Msg.GetTenant(), req.Msg.GetId())
+	j, err := s.find(req.GetTenant(), req.GetId())
 	if err != nil {
 		return nil, err
 	}
 	res := proto.CloneOf(j.Job)
 	res.StoppedBy, res.LastRun = s.stoppedBy(j), s.lastRun(j)
-	return connect.NewResponse(&carillonv1.GetJobResponse{Job: res}), nil
+	return &carillonv1.GetJobResponse{Job: res}, nil
 }
 
 // stoppedBy lists the pauses that apply to a job, other than its own. The caller must hold the lock.
@@ -289,16 +290,16 @@ func (s *Server) lastRun(j *job) (last *carillonv1.LastRun) {
 }
 
 func (s jobService) ListJobs(
-	_ context.Context, req *connect.Request[carillonv1.ListJobsRequest],
-) (*connect.Response[carillonv1.ListJobsResponse], error) {
+	_ context.Context, req *carillonv1.ListJobsRequest,
+) (*carillonv1.ListJobsResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []*carillonv1.Job
 	for _, j := range s.jobs {
-		if j.GetTenant() == orDefault(req.Msg.GetTenant()) && strings.HasPrefix(j.GetId(), req.Msg.GetIdPrefix()) &&
-			(req.Msg.GetQueue() == "" || req.Msg.GetQueue() == j.GetQueue()) &&
+		if j.GetTenant() == orDefault(req.GetTenant()) && strings.HasPrefix(j.GetId(), req.GetIdPrefix()) &&
+			(req.GetQueue() == "" || req.GetQueue() == j.GetQueue()) &&
 			j.GetState() != carillonv1.JobState_JOB_STATE_DELETED &&
-			(req.Msg.GetState() == 0 || req.Msg.GetState() == j.GetState()) && hasLabels(j.GetLabels(), req.Msg.GetLabel()) {
+			(req.GetState() == 0 || req.GetState() == j.GetState()) && hasLabels(j.GetLabels(), req.GetLabel()) {
 			listed := proto.CloneOf(j.Job)
 			listed.Payload, listed.NextTimes, listed.FiresPerDay, listed.StoppedBy = nil, nil, 0, s.stoppedBy(j)
 			all = append(all, listed)
@@ -306,8 +307,8 @@ func (s jobService) ListJobs(
 	}
 	slices.SortFunc(all, func(a, b *carillonv1.Job) int { return strings.Compare(a.GetId(), b.GetId()) })
 	res := &carillonv1.ListJobsResponse{}
-	res.Jobs, res.NextPageToken = page(all, req.Msg.GetPageSize(), req.Msg.GetPageToken())
-	return connect.NewResponse(res), nil
+	res.Jobs, res.NextPageToken = page(all, req.GetPageSize(), req.GetPageToken())
+	return res, nil
 }
 
 // hasLabels reports whether labels match every filter. A filter is "key=value", or "key" for any value.
@@ -358,12 +359,12 @@ func (s *Server) change(tenant, id string, expected uint64, f func(*job)) (*cari
 }
 
 func (s jobService) UpdateJob(
-	_ context.Context, req *connect.Request[carillonv1.UpdateJobRequest],
-) (*connect.Response[carillonv1.UpdateJobResponse], error) {
-	if err := checkSupported(&carillonv1.JobSpec{Steps: req.Msg.GetJob().GetSteps()}); err != nil {
+	_ context.Context, req *carillonv1.UpdateJobRequest,
+) (*carillonv1.UpdateJobResponse, error) {
+	if err := checkSupported(&carillonv1.JobSpec{Steps: req.GetJob().GetSteps()}); err != nil {
 		return nil, err
 	}
-	r := req.Msg
+	r := req
 	j, err := s.change(r.GetTenant(), r.GetId(), r.GetExpectedVersion(), func(j *job) {
 		patch(j.ProtoReflect(), r.GetJob().ProtoReflect(), r.GetUpdateMask().GetPaths())
 		if r.GetJob().GetSchedule() != nil {
@@ -371,24 +372,24 @@ func (s jobService) UpdateJob(
 			j.NextTimes, j.FiresPerDay = nil, 0
 		}
 	})
-	return connect.NewResponse(&carillonv1.UpdateJobResponse{Job: j}), err
+	return &carillonv1.UpdateJobResponse{Job: j}, err
 }
 
 func (s jobService) PauseJob(
-	_ context.Context, req *connect.Request[carillonv1.PauseJobRequest],
-) (*connect.Response[carillonv1.PauseJobResponse], error) {
-	r := req.Msg
+	_ context.Context, req *carillonv1.PauseJobRequest,
+) (*carillonv1.PauseJobResponse, error) {
+	r := req
 	j, err := s.change(r.GetTenant(), r.GetId(), r.GetExpectedVersion(), func(j *job) {
 		j.State, j.PauseReason = carillonv1.JobState_JOB_STATE_PAUSED, r.GetReason()
 		j.PausedBy, j.PauseUntil, j.ResumeRule = r.GetPausedBy(), r.GetUntil(), r.GetResumeRule()
 	})
-	return connect.NewResponse(&carillonv1.PauseJobResponse{Job: j}), err
+	return &carillonv1.PauseJobResponse{Job: j}, err
 }
 
 func (s jobService) ResumeJob(
-	_ context.Context, req *connect.Request[carillonv1.ResumeJobRequest],
-) (*connect.Response[carillonv1.ResumeJobResponse], error) {
-	r := req.Msg
+	_ context.Context, req *carillonv1.ResumeJobRequest,
+) (*carillonv1.ResumeJobResponse, error) {
+	r := req
 	var stopped []string
 	j, err := s.change(r.GetTenant(), r.GetId(), r.GetExpectedVersion(), func(j *job) {
 		j.State, j.PauseReason = carillonv1.JobState_JOB_STATE_ACTIVE, ""
@@ -398,47 +399,47 @@ func (s jobService) ResumeJob(
 	if err == nil {
 		j.StoppedBy = stopped
 	}
-	return connect.NewResponse(&carillonv1.ResumeJobResponse{Job: j}), err
+	return &carillonv1.ResumeJobResponse{Job: j}, err
 }
 
 // PreviewResume returns the same counts for every job: one occurrence would run and two would be skipped.
 func (s jobService) PreviewResume(
-	_ context.Context, req *connect.Request[carillonv1.PreviewResumeRequest],
-) (*connect.Response[carillonv1.PreviewResumeResponse], error) {
-	return connect.NewResponse(&carillonv1.PreviewResumeResponse{
-		Fired: 1, Skipped: []*carillonv1.SkippedCount{{Why: "coalesced", Count: 2}}, StoppedBy: []string{"queue:" + req.Msg.GetId()},
-	}), nil
+	_ context.Context, req *carillonv1.PreviewResumeRequest,
+) (*carillonv1.PreviewResumeResponse, error) {
+	return &carillonv1.PreviewResumeResponse{
+		Fired: 1, Skipped: []*carillonv1.SkippedCount{{Why: "coalesced", Count: 2}}, StoppedBy: []string{"queue:" + req.GetId()},
+	}, nil
 }
 
 func (s jobService) DeleteJob(
-	_ context.Context, req *connect.Request[carillonv1.DeleteJobRequest],
-) (*connect.Response[carillonv1.DeleteJobResponse], error) {
-	r := req.Msg
+	_ context.Context, req *carillonv1.DeleteJobRequest,
+) (*carillonv1.DeleteJobResponse, error) {
+	r := req
 	j, err := s.change(r.GetTenant(), r.GetId(), r.GetExpectedVersion(), func(j *job) {
 		j.State, j.NextTime = carillonv1.JobState_JOB_STATE_DELETED, nil
 	})
-	return connect.NewResponse(&carillonv1.DeleteJobResponse{Job: j}), err
+	return &carillonv1.DeleteJobResponse{Job: j}, err
 }
 
 func (s jobService) TriggerJob(
-	_ context.Context, req *connect.Request[carillonv1.TriggerJobRequest],
-) (*connect.Response[carillonv1.TriggerJobResponse], error) {
+	_ context.Context, req *carillonv1.TriggerJobRequest,
+) (*carillonv1.TriggerJobResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j, err := s.find(req.Msg.GetTenant(), req.Msg.GetId())
+	j, err := s.find(req.GetTenant(), req.GetId())
 	if err != nil {
 		return nil, err
 	}
 	e := s.addExecution(j, time.Now(), carillonv1.ExecutionKind_EXECUTION_KIND_TRIGGER, "t")
-	return connect.NewResponse(&carillonv1.TriggerJobResponse{ExecutionId: e.GetId()}), nil
+	return &carillonv1.TriggerJobResponse{ExecutionId: e.GetId()}, nil
 }
 
 func (s jobService) GetJobHistory(
-	_ context.Context, req *connect.Request[carillonv1.GetJobHistoryRequest],
-) (*connect.Response[carillonv1.GetJobHistoryResponse], error) {
+	_ context.Context, req *carillonv1.GetJobHistoryRequest,
+) (*carillonv1.GetJobHistoryResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j, err := s.find(req.Msg.GetTenant(), req.Msg.GetId())
+	j, err := s.find(req.GetTenant(), req.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -450,6 +451,6 @@ func (s jobService) GetJobHistory(
 		}
 	}
 	res := &carillonv1.GetJobHistoryResponse{}
-	res.Executions, res.NextPageToken = page(all, req.Msg.GetPageSize(), req.Msg.GetPageToken())
-	return connect.NewResponse(res), nil
+	res.Executions, res.NextPageToken = page(all, req.GetPageSize(), req.GetPageToken())
+	return res, nil
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cron"
@@ -14,22 +13,22 @@ import (
 
 // ListOccurrences lists only executions, not ranges or pending occurrences.
 func (s jobService) ListOccurrences(
-	_ context.Context, req *connect.Request[carillonv1.ListOccurrencesRequest],
-) (*connect.Response[carillonv1.ListOccurrencesResponse], error) {
+	_ context.Context, req *carillonv1.ListOccurrencesRequest,
+) (*carillonv1.ListOccurrencesResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j, err := s.find(req.Msg.GetTenant(), req.Msg.GetId())
+	j, err := s.find(req.GetTenant(), req.GetId())
 	if err != nil {
 		return nil, err
 	}
-	from, to, err := j.span(req.Msg)
+	from, to, err := j.span(req)
 	if err != nil {
 		return nil, err
 	}
 	var all []*carillonv1.Occurrence
 	for _, e := range s.executions {
 		at := e.GetNominalTime()
-		isOther := e.GetKind() != carillonv1.ExecutionKind_EXECUTION_KIND_SCHEDULE && !req.Msg.GetAllKinds()
+		isOther := e.GetKind() != carillonv1.ExecutionKind_EXECUTION_KIND_SCHEDULE && !req.GetAllKinds()
 		if e.job != j || isOther || isBefore(at, from) || isBefore(to, at) {
 			continue
 		}
@@ -45,8 +44,8 @@ func (s jobService) ListOccurrences(
 	}
 	slices.SortStableFunc(all, func(a, b *carillonv1.Occurrence) int { return a.GetTime().AsTime().Compare(b.GetTime().AsTime()) })
 	res := &carillonv1.ListOccurrencesResponse{}
-	res.Occurrences, res.NextPageToken = page(all, req.Msg.GetPageSize(), req.Msg.GetPageToken())
-	return connect.NewResponse(res), nil
+	res.Occurrences, res.NextPageToken = page(all, req.GetPageSize(), req.GetPageToken())
+	return res, nil
 }
 
 // span returns the time range of a request. A date without a time means the start of that day.

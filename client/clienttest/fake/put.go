@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cron"
@@ -15,9 +15,9 @@ import (
 
 // PutJob recreates a changed job with the next version, and drops its pending executions.
 func (s jobService) PutJob(
-	_ context.Context, req *connect.Request[carillonv1.PutJobRequest],
-) (*connect.Response[carillonv1.PutJobResponse], error) {
-	r := req.Msg
+	_ context.Context, req *carillonv1.PutJobRequest,
+) (*carillonv1.PutJobResponse, error) {
+	r := req
 	spec := proto.CloneOf(r.GetJob())
 	if err := checkSupported(spec); err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func (s jobService) PutJob(
 		})
 	}
 	if r.GetValidateOnly() {
-		return connect.NewResponse(&carillonv1.PutJobResponse{Job: planned(key, spec, cronSchedule), Outcome: outcome}), nil
+		return &carillonv1.PutJobResponse{Job: planned(key, spec, cronSchedule), Outcome: outcome}, nil
 	}
 	if outcome != carillonv1.PutOutcome_PUT_OUTCOME_UNCHANGED {
 		s.accept(key, spec, cronSchedule)
@@ -72,7 +72,7 @@ func (s jobService) PutJob(
 	}
 	job := proto.CloneOf(j.Job)
 	job.Payload = nil
-	return connect.NewResponse(&carillonv1.PutJobResponse{Job: job, Outcome: outcome}), nil
+	return &carillonv1.PutJobResponse{Job: job, Outcome: outcome}, nil
 }
 
 // planned returns the job that spec would create. It uses a temporary server, so nothing is stored.

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -85,15 +84,15 @@ func localOf(o *cron.Occurrence) string {
 
 // PreviewSchedule ignores spread (jitter) and the bounds of interval schedules.
 func (s scheduleService) PreviewSchedule(
-	_ context.Context, req *connect.Request[carillonv1.PreviewScheduleRequest],
-) (*connect.Response[carillonv1.PreviewScheduleResponse], error) {
+	_ context.Context, req *carillonv1.PreviewScheduleRequest,
+) (*carillonv1.PreviewScheduleResponse, error) {
 	after := time.Now()
-	if req.Msg.GetAfter() != nil {
-		after = req.Msg.GetAfter().AsTime()
+	if req.GetAfter() != nil {
+		after = req.GetAfter().AsTime()
 	}
-	c := req.Msg.GetSchedule().GetCron()
+	c := req.GetSchedule().GetCron()
 	if c == nil {
-		return connect.NewResponse(previewOf(req.Msg, after)), nil
+		return previewOf(req, after), nil
 	}
 	compiled, err := compile(c)
 	if err != nil {
@@ -101,15 +100,15 @@ func (s scheduleService) PreviewSchedule(
 	}
 	rate := compiled.PerDay(after)
 	res := &carillonv1.PreviewScheduleResponse{
-		Schedule: req.Msg.GetSchedule(), ZoneVersion: cron.ZoneVersion(), FiresPerDay: uint32(rate.BusiestDay), FiresPerYear: uint64(rate.Year),
+		Schedule: req.GetSchedule(), ZoneVersion: cron.ZoneVersion(), FiresPerDay: uint32(rate.BusiestDay), FiresPerYear: uint64(rate.Year),
 		Ended: true,
 	}
-	if most := req.Msg.GetSchedule().GetMaxFiresPerDay(); most > 0 && most < res.GetFiresPerDay() {
+	if most := req.GetSchedule().GetMaxFiresPerDay(); most > 0 && most < res.GetFiresPerDay() {
 		res.TooOften = &carillonv1.FieldViolation{
 			Field: "schedule.max_fires_per_day", Description: fmt.Sprintf("is %d, but it fires %d times on its busiest day", most, res.GetFiresPerDay()),
 		}
 	}
-	left := cmp.Or(int(req.Msg.GetCount()), 10)
+	left := cmp.Or(int(req.GetCount()), 10)
 	for e := range compiled.Walk(after) {
 		if e.Verdict == cron.Fires {
 			left--
@@ -128,7 +127,7 @@ func (s scheduleService) PreviewSchedule(
 		}
 		res.Times = append(res.Times, t)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // ZonesChanged provides the time zone changes that ListZoneChanges returns.
@@ -139,19 +138,19 @@ func (s *Server) ZonesChanged(changes ...*carillonv1.ZoneChange) {
 }
 
 func (s scheduleService) ListZoneChanges(
-	_ context.Context, req *connect.Request[carillonv1.ListZoneChangesRequest],
-) (*connect.Response[carillonv1.ListZoneChangesResponse], error) {
+	_ context.Context, req *carillonv1.ListZoneChangesRequest,
+) (*carillonv1.ListZoneChangesResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []*carillonv1.ZoneChange
 	for _, z := range s.zoneChanges {
-		if req.Msg.GetAllTenants() || z.GetTenant() == cmp.Or(req.Msg.GetTenant(), "default") {
+		if req.GetAllTenants() || z.GetTenant() == cmp.Or(req.GetTenant(), "default") {
 			all = append(all, z)
 		}
 	}
 	res := &carillonv1.ListZoneChangesResponse{}
-	res.Changes, res.NextPageToken = page(all, req.Msg.GetPageSize(), req.Msg.GetPageToken())
-	return connect.NewResponse(proto.CloneOf(res)), nil
+	res.Changes, res.NextPageToken = page(all, req.GetPageSize(), req.GetPageToken())
+	return proto.CloneOf(res), nil
 }
 
 // previewOf returns the preview of a schedule in UTC.

@@ -10,6 +10,7 @@
 package fake
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -18,7 +19,9 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/proto"
 
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -71,15 +74,16 @@ func NewServer() *Server {
 		purges: make(map[string]*carillonv1.Task),
 	}
 	mux := http.NewServeMux()
-	opts := connect.WithInterceptors(connect.UnaryInterceptorFunc(s.intercept))
-	mux.Handle(carillonv1connect.NewJobServiceHandler(jobService{s}, opts))
-	mux.Handle(carillonv1connect.NewWorkerServiceHandler(workerService{s}, opts))
-	mux.Handle(carillonv1connect.NewExecutionServiceHandler(executionService{Server: s}, opts))
-	mux.Handle(carillonv1connect.NewQueueServiceHandler(queueService{s}, opts))
-	mux.Handle(carillonv1connect.NewTenantServiceHandler(tenantService{s}, opts))
-	mux.Handle(carillonv1connect.NewPauseServiceHandler(pauseService{s}, opts))
-	mux.Handle(carillonv1connect.NewClusterServiceHandler(clusterService{s}, opts))
-	mux.Handle(carillonv1connect.NewScheduleServiceHandler(scheduleService{s}, opts))
+	server := connect.NewServer(s.intercept)
+	carillonv1connect.RegisterJobServiceHandler(server, jobService{s})
+	carillonv1connect.RegisterWorkerServiceHandler(server, workerService{s})
+	carillonv1connect.RegisterExecutionServiceHandler(server, executionService{Server: s})
+	carillonv1connect.RegisterQueueServiceHandler(server, queueService{s})
+	carillonv1connect.RegisterTenantServiceHandler(server, tenantService{s})
+	carillonv1connect.RegisterPauseServiceHandler(server, pauseService{s})
+	carillonv1connect.RegisterClusterServiceHandler(server, clusterService{s})
+	carillonv1connect.RegisterScheduleServiceHandler(server, scheduleService{s})
+	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(0))
 	s.mux = mux
 	return s
 }
@@ -129,39 +133,56 @@ func (s *Server) Do(req *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-func (s *Server) intercept(next connect.UnaryFunc) connect.UnaryFunc {
-	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
-		procedure := req.Spec().Procedure
-		call := Call{Method: procedure[strings.LastIndexByte(procedure, '/')+1:], Request: req.Any()}
-		s.mu.Lock()
-		s.calls[call.Method]++
-		call.N = s.calls[call.Method]
-		before, after := s.before, s.after
-		s.mu.Unlock()
-		if before != nil {
-			if err := before(ctx, call); err != nil {
-				return nil, err
-			}
-		}
-		res, err := next(ctx, req)
-		if err == nil && after != nil {
-			if lost := after(ctx, call); lost != nil {
-				return nil, lost
-			}
-		}
-		return res, err
+func (s *Server) intercept(next connect.ServerFunc) connect.ServerFunc {
+	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
+		method := spec.Procedure[strings.LastIndexByte(spec.Procedure, '/')+1:]
+		return next(ctx, spec, &hookedStream{ServerStream: stream, ctx: ctx, server: s, call: Call{Method: method}})
 	}
+}
+
+// hookedStream runs the hooks of one call.
+type hookedStream struct {
+	connect.ServerStream
+	ctx    context.Context
+	server *Server
+	call   Call
+	after  func(context.Context, Call) error
+}
+
+func (h *hookedStream) Receive(req any) error {
+	if err := cmp.Or(h.ServerStream.Receive(req), h.ctx.Err()); err != nil {
+		return err
+	}
+	s := h.server
+	s.mu.Lock()
+	s.calls[h.call.Method]++
+	h.call.Request, h.call.N, h.after = req, s.calls[h.call.Method], s.after
+	before := s.before
+	s.mu.Unlock()
+	if before == nil {
+		return nil
+	}
+	return before(h.ctx, h.call)
+}
+
+func (h *hookedStream) Send(res any) error {
+	if h.after != nil {
+		if lost := h.after(h.ctx, h.call); lost != nil {
+			return lost
+		}
+	}
+	return h.ServerStream.Send(res)
 }
 
 // Fail builds an error in the form that the server returns.
 func Fail(code connect.Code, message string, details ...proto.Message) error {
-	err := connect.NewError(code, fmt.Errorf("%s", message))
+	err := connect.Errorf(code, "%s", message)
 	for _, d := range details {
-		detail, derr := connect.NewErrorDetail(d)
+		detail, derr := connectproto.NewErrorDetail(d)
 		if derr != nil {
 			panic(derr)
 		}
-		err.AddDetail(detail)
+		err = err.WithDetail(detail)
 	}
 	return err
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -50,38 +50,38 @@ func stale(current uint64) error {
 type queueService struct{ *Server }
 
 func (s queueService) CreateQueue(
-	_ context.Context, req *connect.Request[carillonv1.CreateQueueRequest],
-) (*connect.Response[carillonv1.CreateQueueResponse], error) {
+	_ context.Context, req *carillonv1.CreateQueueRequest,
+) (*carillonv1.CreateQueueResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := proto.CloneOf(req.Msg.GetQueue())
+	q := proto.CloneOf(req.GetQueue())
 	if s.queues[q.GetName()] != nil {
 		return nil, Fail(connect.CodeAlreadyExists, "queue exists with other settings")
 	}
 	q.Version, q.CreateTime, q.UpdateTime = 1, timestamppb.Now(), timestamppb.Now()
 	s.queues[q.GetName()] = q
-	return connect.NewResponse(&carillonv1.CreateQueueResponse{Queue: q}), nil
+	return &carillonv1.CreateQueueResponse{Queue: q}, nil
 }
 
 func (s queueService) GetQueue(
-	_ context.Context, req *connect.Request[carillonv1.GetQueueRequest],
-) (*connect.Response[carillonv1.GetQueueResponse], error) {
+	_ context.Context, req *carillonv1.GetQueueRequest,
+) (*carillonv1.GetQueueResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := s.queues[req.Msg.GetName()]
+	q := s.queues[req.GetName()]
 	if q == nil {
-		return nil, missing("queue", req.Msg.GetName())
+		return nil, missing("queue", req.GetName())
 	}
 	q = proto.CloneOf(q)
 	if q.GetDraining() {
 		q.Backlog = &carillonv1.QueueBacklog{Left: s.left(q.GetName())}
 	}
-	return connect.NewResponse(&carillonv1.GetQueueResponse{Queue: q}), nil
+	return &carillonv1.GetQueueResponse{Queue: q}, nil
 }
 
 func (s queueService) ListQueues(
-	_ context.Context, req *connect.Request[carillonv1.ListQueuesRequest],
-) (*connect.Response[carillonv1.ListQueuesResponse], error) {
+	_ context.Context, req *carillonv1.ListQueuesRequest,
+) (*carillonv1.ListQueuesResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	queues := map[string]*carillonv1.Queue{}
@@ -107,119 +107,119 @@ func (s queueService) ListQueues(
 		}
 	}
 	res := &carillonv1.ListQueuesResponse{}
-	res.Queues, res.NextPageToken = page(sorted(queues), req.Msg.GetPageSize(), req.Msg.GetPageToken())
-	return connect.NewResponse(res), nil
+	res.Queues, res.NextPageToken = page(sorted(queues), req.GetPageSize(), req.GetPageToken())
+	return res, nil
 }
 
 func (s queueService) UpdateQueue(
-	_ context.Context, req *connect.Request[carillonv1.UpdateQueueRequest],
-) (*connect.Response[carillonv1.UpdateQueueResponse], error) {
+	_ context.Context, req *carillonv1.UpdateQueueRequest,
+) (*carillonv1.UpdateQueueResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := s.queues[req.Msg.GetName()]
-	if q == nil && (req.Msg.GetQueue().GetPaused() || req.Msg.GetQueue().GetDraining()) {
-		q = &carillonv1.Queue{Name: req.Msg.GetName(), CreateTime: timestamppb.Now(), UpdateTime: timestamppb.Now()}
+	q := s.queues[req.GetName()]
+	if q == nil && (req.GetQueue().GetPaused() || req.GetQueue().GetDraining()) {
+		q = &carillonv1.Queue{Name: req.GetName(), CreateTime: timestamppb.Now(), UpdateTime: timestamppb.Now()}
 		s.queues[q.GetName()] = q
 	}
 	if q == nil {
-		return nil, missing("queue", req.Msg.GetName())
+		return nil, missing("queue", req.GetName())
 	}
-	if v := req.Msg.GetExpectedVersion(); v != 0 && v != q.GetVersion() {
+	if v := req.GetExpectedVersion(); v != 0 && v != q.GetVersion() {
 		return nil, stale(q.GetVersion())
 	}
-	patch(q.ProtoReflect(), req.Msg.GetQueue().ProtoReflect(), req.Msg.GetUpdateMask().GetPaths())
+	patch(q.ProtoReflect(), req.GetQueue().ProtoReflect(), req.GetUpdateMask().GetPaths())
 	if !q.GetPaused() {
 		q.PauseReason, q.PausedBy, q.PauseUntil, q.ResumeRule = "", "", nil, carillonv1.CatchUp_CATCH_UP_UNSPECIFIED
 	}
 	q.Version++
-	return connect.NewResponse(&carillonv1.UpdateQueueResponse{Queue: proto.CloneOf(q)}), nil
+	return &carillonv1.UpdateQueueResponse{Queue: proto.CloneOf(q)}, nil
 }
 
 func (s queueService) DeleteQueue(
-	_ context.Context, req *connect.Request[carillonv1.DeleteQueueRequest],
-) (*connect.Response[carillonv1.DeleteQueueResponse], error) {
+	_ context.Context, req *carillonv1.DeleteQueueRequest,
+) (*carillonv1.DeleteQueueResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.queues[req.Msg.GetName()] == nil {
-		return nil, missing("queue", req.Msg.GetName())
+	if s.queues[req.GetName()] == nil {
+		return nil, missing("queue", req.GetName())
 	}
-	delete(s.queues, req.Msg.GetName())
-	return connect.NewResponse(&carillonv1.DeleteQueueResponse{}), nil
+	delete(s.queues, req.GetName())
+	return &carillonv1.DeleteQueueResponse{}, nil
 }
 
 type tenantService struct{ *Server }
 
 func (s tenantService) CreateTenant(
-	_ context.Context, req *connect.Request[carillonv1.CreateTenantRequest],
-) (*connect.Response[carillonv1.CreateTenantResponse], error) {
+	_ context.Context, req *carillonv1.CreateTenantRequest,
+) (*carillonv1.CreateTenantResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := proto.CloneOf(req.Msg.GetTenant())
+	t := proto.CloneOf(req.GetTenant())
 	if s.tenants[t.GetName()] != nil {
 		return nil, Fail(connect.CodeAlreadyExists, "tenant exists with other settings")
 	}
 	t.Version, t.CreateTime, t.UpdateTime = 1, timestamppb.Now(), timestamppb.Now()
 	s.tenants[t.GetName()] = t
-	return connect.NewResponse(&carillonv1.CreateTenantResponse{Tenant: t}), nil
+	return &carillonv1.CreateTenantResponse{Tenant: t}, nil
 }
 
 func (s tenantService) GetTenant(
-	_ context.Context, req *connect.Request[carillonv1.GetTenantRequest],
-) (*connect.Response[carillonv1.GetTenantResponse], error) {
+	_ context.Context, req *carillonv1.GetTenantRequest,
+) (*carillonv1.GetTenantResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := s.tenants[req.Msg.GetName()]
+	t := s.tenants[req.GetName()]
 	if t == nil {
-		return nil, missing("tenant", req.Msg.GetName())
+		return nil, missing("tenant", req.GetName())
 	}
-	return connect.NewResponse(&carillonv1.GetTenantResponse{Tenant: proto.CloneOf(t)}), nil
+	return &carillonv1.GetTenantResponse{Tenant: proto.CloneOf(t)}, nil
 }
 
 func (s tenantService) ListTenants(
-	_ context.Context, req *connect.Request[carillonv1.ListTenantsRequest],
-) (*connect.Response[carillonv1.ListTenantsResponse], error) {
+	_ context.Context, req *carillonv1.ListTenantsRequest,
+) (*carillonv1.ListTenantsResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	res := &carillonv1.ListTenantsResponse{}
-	res.Tenants, res.NextPageToken = page(sorted(s.tenants), req.Msg.GetPageSize(), req.Msg.GetPageToken())
-	return connect.NewResponse(proto.CloneOf(res)), nil
+	res.Tenants, res.NextPageToken = page(sorted(s.tenants), req.GetPageSize(), req.GetPageToken())
+	return proto.CloneOf(res), nil
 }
 
 func (s tenantService) UpdateTenant(
-	_ context.Context, req *connect.Request[carillonv1.UpdateTenantRequest],
-) (*connect.Response[carillonv1.UpdateTenantResponse], error) {
+	_ context.Context, req *carillonv1.UpdateTenantRequest,
+) (*carillonv1.UpdateTenantResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := s.tenants[req.Msg.GetName()]
-	if t == nil && req.Msg.GetTenant().GetPaused() {
-		t = &carillonv1.Tenant{Name: req.Msg.GetName(), CreateTime: timestamppb.Now(), UpdateTime: timestamppb.Now()}
+	t := s.tenants[req.GetName()]
+	if t == nil && req.GetTenant().GetPaused() {
+		t = &carillonv1.Tenant{Name: req.GetName(), CreateTime: timestamppb.Now(), UpdateTime: timestamppb.Now()}
 		s.tenants[t.GetName()] = t
 	}
 	if t == nil {
-		return nil, missing("tenant", req.Msg.GetName())
+		return nil, missing("tenant", req.GetName())
 	}
-	if v := req.Msg.GetExpectedVersion(); v != 0 && v != t.GetVersion() {
+	if v := req.GetExpectedVersion(); v != 0 && v != t.GetVersion() {
 		return nil, stale(t.GetVersion())
 	}
-	patch(t.ProtoReflect(), req.Msg.GetTenant().ProtoReflect(), req.Msg.GetUpdateMask().GetPaths())
+	patch(t.ProtoReflect(), req.GetTenant().ProtoReflect(), req.GetUpdateMask().GetPaths())
 	if !t.GetPaused() {
 		t.PauseReason, t.PausedBy, t.PauseUntil, t.ResumeRule = "", "", nil, carillonv1.CatchUp_CATCH_UP_UNSPECIFIED
 	}
 	t.Version++
-	return connect.NewResponse(&carillonv1.UpdateTenantResponse{Tenant: proto.CloneOf(t)}), nil
+	return &carillonv1.UpdateTenantResponse{Tenant: proto.CloneOf(t)}, nil
 }
 
 // DeleteTenant takes two calls: the first returns an unfinished task.
 func (s tenantService) DeleteTenant(
-	_ context.Context, req *connect.Request[carillonv1.DeleteTenantRequest],
-) (*connect.Response[carillonv1.DeleteTenantResponse], error) {
+	_ context.Context, req *carillonv1.DeleteTenantRequest,
+) (*carillonv1.DeleteTenantResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t := s.tenants[req.Msg.GetName()]
+	t := s.tenants[req.GetName()]
 	if t == nil {
-		return nil, missing("tenant", req.Msg.GetName())
+		return nil, missing("tenant", req.GetName())
 	}
-	if v := req.Msg.GetExpectedVersion(); v != 0 && v != t.GetVersion() {
+	if v := req.GetExpectedVersion(); v != 0 && v != t.GetVersion() {
 		return nil, stale(t.GetVersion())
 	}
 	res := &carillonv1.DeleteTenantResponse{Task: &carillonv1.Task{
@@ -236,14 +236,14 @@ func (s tenantService) DeleteTenant(
 	}
 	t.Deleting = true
 	t.Version++
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 type clusterService struct{ *Server }
 
 func (s clusterService) GetCluster(
-	_ context.Context, req *connect.Request[carillonv1.GetClusterRequest],
-) (*connect.Response[carillonv1.GetClusterResponse], error) {
+	_ context.Context, req *carillonv1.GetClusterRequest,
+) (*carillonv1.GetClusterResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	backlog := &carillonv1.Backlog{Jobs: uint64(len(s.jobs))}
@@ -268,9 +268,9 @@ func (s clusterService) GetCluster(
 		default:
 		}
 	}
-	return connect.NewResponse(&carillonv1.GetClusterResponse{
-		ClusterId: "fake", Time: timestamppb.New(now), Backlog: backlog, Tenants: s.topTenants(int(req.Msg.GetTopTenants())),
-		Hot: s.hotSpots(int(req.Msg.GetTopHot())),
+	return &carillonv1.GetClusterResponse{
+		ClusterId: "fake", Time: timestamppb.New(now), Backlog: backlog, Tenants: s.topTenants(int(req.GetTopTenants())),
+		Hot: s.hotSpots(int(req.GetTopHot())),
 		Nodes: []*carillonv1.Node{{
 			Name: "n1", StoreId: "s1", Address: "127.0.0.1:7070", Version: "dev", Ready: true, ShardsLed: 1,
 			StartTime: timestamppb.New(now), State: carillonv1.StoreState_STORE_STATE_UP, Replicas: 1, Controller: true,
@@ -280,7 +280,7 @@ func (s clusterService) GetCluster(
 			Id: 0, Leader: "n1", Epoch: 1, Replicas: []string{"n1"}, Established: true, AppliedIndex: 7, Backlog: backlog,
 			Members: []*carillonv1.Replica{{Node: "n1", Active: true}},
 		}},
-	}), nil
+	}, nil
 }
 
 // topTenants returns the n tenants with the most jobs.

@@ -3,17 +3,15 @@ package fake
 import (
 	"context"
 
-	"connectrpc.com/connect"
-
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // VerifyCluster reports twelve shards with one replica each on n1 and n2. The replicas of shard 3 differ, and shard 4's
 // replica on n2 does not respond.
 func (s clusterService) VerifyCluster(
-	_ context.Context, req *connect.Request[carillonv1.VerifyClusterRequest],
-) (*connect.Response[carillonv1.VerifyClusterResponse], error) {
-	shards := req.Msg.GetShards()
+	_ context.Context, req *carillonv1.VerifyClusterRequest,
+) (*carillonv1.VerifyClusterResponse, error) {
+	shards := req.GetShards()
 	if len(shards) == 0 {
 		for shard := range uint32(12) {
 			shards = append(shards, shard)
@@ -40,5 +38,5 @@ func (s clusterService) VerifyCluster(
 		}
 		res.Shards, res.Result = append(res.Shards, one), max(res.Result, one.Result)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -30,19 +30,19 @@ const (
 type workerService struct{ *Server }
 
 func (s workerService) Claim(
-	ctx context.Context, req *connect.Request[carillonv1.ClaimRequest],
-) (*connect.Response[carillonv1.ClaimResponse], error) {
+	ctx context.Context, req *carillonv1.ClaimRequest,
+) (*carillonv1.ClaimResponse, error) {
 	began := time.Now()
-	until := began.Add(req.Msg.GetWait().AsDuration())
+	until := began.Add(req.GetWait().AsDuration())
 	for {
-		leases, next, changed := s.grant(req.Msg)
+		leases, next, changed := s.grant(req)
 		now := time.Now()
-		if len(leases) == 0 && until.After(now) && s.tellCancel(req.Msg.GetWorker()) {
-			return connect.NewResponse(&carillonv1.ClaimResponse{ClaimId: req.Msg.GetClaimId(), HeartbeatNow: true}), nil
+		if len(leases) == 0 && until.After(now) && s.tellCancel(req.GetWorker()) {
+			return &carillonv1.ClaimResponse{ClaimId: req.GetClaimId(), HeartbeatNow: true}, nil
 		}
 		if len(leases) > 0 || !now.Before(until) {
-			res := &carillonv1.ClaimResponse{Leases: leases, ClaimId: req.Msg.GetClaimId(), Waited: durationpb.New(now.Sub(began))}
-			return connect.NewResponse(res), nil
+			res := &carillonv1.ClaimResponse{Leases: leases, ClaimId: req.GetClaimId(), Waited: durationpb.New(now.Sub(began))}
+			return res, nil
 		}
 		if next.IsZero() || next.After(until) {
 			next = until
@@ -207,12 +207,12 @@ func (s *Server) Execution(id string) *carillonv1.Execution {
 }
 
 func (s workerService) Heartbeat(
-	_ context.Context, req *connect.Request[carillonv1.HeartbeatRequest],
-) (*connect.Response[carillonv1.HeartbeatResponse], error) {
+	_ context.Context, req *carillonv1.HeartbeatRequest,
+) (*carillonv1.HeartbeatResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	res := &carillonv1.HeartbeatResponse{}
-	for _, item := range req.Msg.GetItems() {
+	for _, item := range req.GetItems() {
 		result := &carillonv1.HeartbeatResult{
 			ExecutionId: item.GetExecutionId(), Status: carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST,
 		}
@@ -228,16 +228,16 @@ func (s workerService) Heartbeat(
 		}
 		res.Results = append(res.Results, result)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 func (s workerService) Complete(
-	_ context.Context, req *connect.Request[carillonv1.CompleteRequest],
-) (*connect.Response[carillonv1.CompleteResponse], error) {
+	_ context.Context, req *carillonv1.CompleteRequest,
+) (*carillonv1.CompleteResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	res := &carillonv1.CompleteResponse{}
-	for _, item := range req.Msg.GetItems() {
+	for _, item := range req.GetItems() {
 		result := &carillonv1.CompleteResult{ExecutionId: item.GetExecutionId()}
 		state, err := s.complete(item)
 		if err != nil {
@@ -248,7 +248,7 @@ func (s workerService) Complete(
 		res.Results = append(res.Results, result)
 	}
 	s.wake()
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // complete ends an attempt. The caller must hold the lock.
@@ -321,28 +321,28 @@ func (s *Server) end(e *execution, o carillonv1.Outcome, text string) {
 }
 
 func (s workerService) HeartbeatExecution(
-	ctx context.Context, req *connect.Request[carillonv1.HeartbeatExecutionRequest],
-) (*connect.Response[carillonv1.HeartbeatExecutionResponse], error) {
-	res, err := s.Heartbeat(ctx, connect.NewRequest(&carillonv1.HeartbeatRequest{Items: []*carillonv1.HeartbeatItem{{
-		ExecutionId: req.Msg.GetId(), LeaseToken: req.Msg.GetLeaseToken(), Progress: req.Msg.Progress,
-	}}}))
+	ctx context.Context, req *carillonv1.HeartbeatExecutionRequest,
+) (*carillonv1.HeartbeatExecutionResponse, error) {
+	res, err := s.Heartbeat(ctx, &carillonv1.HeartbeatRequest{Items: []*carillonv1.HeartbeatItem{{
+		ExecutionId: req.GetId(), LeaseToken: req.GetLeaseToken(), Progress: req.Progress,
+	}}})
 	if err != nil {
 		return nil, err
 	}
-	result := res.Msg.GetResults()[0]
+	result := res.GetResults()[0]
 	if result.GetStatus() == carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST {
 		return nil, Fail(connect.CodeFailedPrecondition, "lease token is stale")
 	}
-	return connect.NewResponse(&carillonv1.HeartbeatExecutionResponse{
+	return &carillonv1.HeartbeatExecutionResponse{
 		Status: result.GetStatus(), Deadline: result.GetDeadline(),
-	}), nil
+	}, nil
 }
 
 func (s workerService) CompleteExecution(
-	_ context.Context, req *connect.Request[carillonv1.CompleteExecutionRequest],
-) (*connect.Response[carillonv1.CompleteExecutionResponse], error) {
-	item := &carillonv1.CompleteItem{ExecutionId: req.Msg.GetId(), LeaseToken: req.Msg.GetLeaseToken()}
-	switch o := req.Msg.GetOutcome().(type) {
+	_ context.Context, req *carillonv1.CompleteExecutionRequest,
+) (*carillonv1.CompleteExecutionResponse, error) {
+	item := &carillonv1.CompleteItem{ExecutionId: req.GetId(), LeaseToken: req.GetLeaseToken()}
+	switch o := req.GetOutcome().(type) {
 	case *carillonv1.CompleteExecutionRequest_Succeeded:
 		item.Outcome = &carillonv1.CompleteItem_Succeeded{Succeeded: o.Succeeded}
 	case *carillonv1.CompleteExecutionRequest_Failed:
@@ -359,7 +359,7 @@ func (s workerService) CompleteExecution(
 		return nil, err
 	}
 	s.wake()
-	return connect.NewResponse(&carillonv1.CompleteExecutionResponse{State: state}), nil
+	return &carillonv1.CompleteExecutionResponse{State: state}, nil
 }
 
 type executionService struct {
@@ -368,21 +368,21 @@ type executionService struct {
 }
 
 func (s executionService) GetExecution(
-	_ context.Context, req *connect.Request[carillonv1.GetExecutionRequest],
-) (*connect.Response[carillonv1.GetExecutionResponse], error) {
-	e := s.Execution(req.Msg.GetId())
+	_ context.Context, req *carillonv1.GetExecutionRequest,
+) (*carillonv1.GetExecutionResponse, error) {
+	e := s.Execution(req.GetId())
 	if e == nil {
-		return nil, Fail(connect.CodeNotFound, fmt.Sprintf("execution %q not found", req.Msg.GetId()))
+		return nil, Fail(connect.CodeNotFound, fmt.Sprintf("execution %q not found", req.GetId()))
 	}
-	return connect.NewResponse(&carillonv1.GetExecutionResponse{Execution: e}), nil
+	return &carillonv1.GetExecutionResponse{Execution: e}, nil
 }
 
 func (s executionService) ListExecutions(
-	_ context.Context, req *connect.Request[carillonv1.ListExecutionsRequest],
-) (*connect.Response[carillonv1.ListExecutionsResponse], error) {
+	_ context.Context, req *carillonv1.ListExecutionsRequest,
+) (*carillonv1.ListExecutionsResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := req.Msg
+	r := req
 	var all []*carillonv1.Execution
 	for _, e := range s.executions {
 		if e.GetTenant() == orDefault(r.GetTenant()) && (r.GetState() == 0 || r.GetState() == e.GetState()) &&
@@ -396,16 +396,16 @@ func (s executionService) ListExecutions(
 	}
 	res := &carillonv1.ListExecutionsResponse{}
 	res.Executions, res.NextPageToken = page(all, r.GetPageSize(), r.GetPageToken())
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 func (s executionService) CancelExecution(
-	_ context.Context, req *connect.Request[carillonv1.CancelExecutionRequest],
-) (*connect.Response[carillonv1.CancelExecutionResponse], error) {
+	_ context.Context, req *carillonv1.CancelExecutionRequest,
+) (*carillonv1.CancelExecutionResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.executions {
-		if e.GetId() != req.Msg.GetId() {
+		if e.GetId() != req.GetId() {
 			continue
 		}
 		switch e.GetState() {
@@ -413,13 +413,13 @@ func (s executionService) CancelExecution(
 			e.CancelRequested = true
 			s.wake()
 		case waiting, ready, retrying:
-			e.State, e.Error, e.FinishTime = cancelled, req.Msg.GetReason(), timestamppb.Now()
+			e.State, e.Error, e.FinishTime = cancelled, req.GetReason(), timestamppb.Now()
 		default:
 			return nil, Fail(connect.CodeFailedPrecondition, "execution has ended")
 		}
-		return connect.NewResponse(&carillonv1.CancelExecutionResponse{Execution: proto.CloneOf(e.Execution)}), nil
+		return &carillonv1.CancelExecutionResponse{Execution: proto.CloneOf(e.Execution)}, nil
 	}
-	return nil, Fail(connect.CodeNotFound, fmt.Sprintf("execution %q not found", req.Msg.GetId()))
+	return nil, Fail(connect.CodeNotFound, fmt.Sprintf("execution %q not found", req.GetId()))
 }
 
 // died reports whether e is a dead letter whose error contains text and, unless before is nil, that finished before then.
@@ -457,15 +457,15 @@ func (s *Server) eachDead(
 }
 
 func (s executionService) RequeueDeadLetters(
-	_ context.Context, req *connect.Request[carillonv1.RequeueDeadLettersRequest],
-) (*connect.Response[carillonv1.RequeueDeadLettersResponse], error) {
-	r := req.Msg
+	_ context.Context, req *carillonv1.RequeueDeadLettersRequest,
+) (*carillonv1.RequeueDeadLettersResponse, error) {
+	r := req
 	t := s.eachDead(r.GetRequestId(), r.GetExecutionIds(), r.GetFilter(), func(e *execution) {
 		e.State, e.dueAt, e.FinishTime = ready, time.Now(), nil
 		e.MaxAttempts += e.job.GetRetry().GetMaxAttempts()
 		e.requeue(r)
 	})
-	return connect.NewResponse(&carillonv1.RequeueDeadLettersResponse{Task: t}), nil
+	return &carillonv1.RequeueDeadLettersResponse{Task: t}, nil
 }
 
 // requeue applies a request's overrides to e, and records the requeue in its history.
@@ -487,15 +487,15 @@ func (e *execution) requeue(r *carillonv1.RequeueDeadLettersRequest) {
 }
 
 func (s executionService) PurgeDeadLetters(
-	_ context.Context, req *connect.Request[carillonv1.PurgeDeadLettersRequest],
-) (*connect.Response[carillonv1.PurgeDeadLettersResponse], error) {
-	r := req.Msg
+	_ context.Context, req *carillonv1.PurgeDeadLettersRequest,
+) (*carillonv1.PurgeDeadLettersResponse, error) {
+	r := req
 	request := r.GetRequestId() + " " + strings.Join(r.GetExecutionIds(), " ")
 	s.mu.Lock()
 	first := s.purges[request]
 	s.mu.Unlock()
 	if first != nil && r.GetRequestId() != "" {
-		return connect.NewResponse(&carillonv1.PurgeDeadLettersResponse{Task: first}), nil
+		return &carillonv1.PurgeDeadLettersResponse{Task: first}, nil
 	}
 	gone := make(map[*execution]bool)
 	t := s.eachDead(r.GetRequestId(), r.GetExecutionIds(), r.GetFilter(), func(e *execution) { gone[e] = true })
@@ -509,5 +509,5 @@ func (s executionService) PurgeDeadLetters(
 		}
 	}
 	s.executions = kept
-	return connect.NewResponse(&carillonv1.PurgeDeadLettersResponse{Task: t}), nil
+	return &carillonv1.PurgeDeadLettersResponse{Task: t}, nil
 }

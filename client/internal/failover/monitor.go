@@ -6,7 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 )
 
 const (
@@ -53,7 +55,7 @@ func Watch[Res any](ctx context.Context, m *Monitor, try func(context.Context) (
 	res, err := try(ctx)
 	m.remove(ctx, err == nil)
 	if err != nil && errors.Is(context.Cause(ctx), ErrAbandoned) {
-		err = connect.NewError(connect.CodeUnavailable, ErrAbandoned)
+		err = rpcerror.Wrap(connect.CodeUnavailable, ErrAbandoned)
 	}
 	return res, err
 }

@@ -8,8 +8,11 @@ import (
 	"net/url"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 	"golang.org/x/net/http/httpproxy"
+
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 )
 
 // The errors that a reverse proxy reports with a page of its own.
@@ -24,11 +27,21 @@ var (
 func proxyError(req *http.Request, res *http.Response) error {
 	switch {
 	case res.StatusCode == http.StatusRequestEntityTooLarge:
-		return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%w, to at least %d bytes", ErrTooLarge, req.ContentLength))
+		return rpcerror.Wrap(connect.CodeInvalidArgument, fmt.Errorf("%w, to at least %d bytes", ErrTooLarge, req.ContentLength))
 	case res.StatusCode == http.StatusGatewayTimeout && res.Header.Get("Content-Type") != "application/json":
-		return connect.NewError(connect.CodeUnavailable, ErrProxyTimeout)
+		return rpcerror.Wrap(connect.CodeUnavailable, ErrProxyTimeout)
 	}
 	return nil
+}
+
+// IsFromServer reports whether the error of the call that info describes was sent by a node. Connect makes up similar errors for the
+// pages of a proxy, and for a response that it cannot read.
+func IsFromServer(err error, info *connect.CallInfo) bool {
+	exchange, _ := info.TransportInfo.(*connecthttp.ClientInfo)
+	status := exchange.ResponseStatus()
+	return rpcerror.IsResponse(err) && status != http.StatusOK &&
+		strings.HasPrefix(info.ResponseHeader().Get("Content-Type"), "application/json") &&
+		!strings.HasSuffix(err.Error(), fmt.Sprintf(": %d %s", status, http.StatusText(status)))
 }
 
 // environmentProxy is like [http.ProxyFromEnvironment], but reads the variables now. The

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 )
 
 var errServerUsesTLS = errors.New("the server uses TLS; use an https:// address, also in any proxy in front of it")

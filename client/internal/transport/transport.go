@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2/connecthttp"
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/carillon-scheduler/carillon/internal/api/failoverepoch"
@@ -112,11 +112,11 @@ func WithEndpoint(ctx context.Context, u *url.URL) context.Context {
 // EndpointDoer sends each request to the endpoint stored in its context, with the trace
 // context and the highest failover epoch seen so far in its headers.
 type EndpointDoer struct {
-	Next  connect.HTTPClient
+	Next  connecthttp.HTTPClient
 	epoch failoverepoch.Memory
 }
 
-// Do implements [connect.HTTPClient].
+// Do implements [connecthttp.HTTPClient].
 func (d *EndpointDoer) Do(req *http.Request) (*http.Response, error) {
 	chosen, ok := req.Context().Value(endpointKey{}).(chosenEndpoint)
 	if !ok {

@@ -25,7 +25,7 @@ const (
 )
 
 // Read returns the hint in a response's headers.
-func Read(h http.Header) Hint { return Hint(h.Get(Header)) }
+func Read(h interface{ Get(name string) string }) Hint { return Hint(h.Get(Header)) }
 
 // Write adds a hint to a response's headers, unless it is empty.
 func Write(h http.Header, hint Hint) {

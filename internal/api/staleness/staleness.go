@@ -45,7 +45,7 @@ func Write(h http.Header, a Age) {
 }
 
 // Read returns the age in the headers, or Unknown if it is missing or malformed.
-func Read(h http.Header) Age {
+func Read(h interface{ Get(name string) string }) Age {
 	ms, err := strconv.ParseUint(h.Get(Header), 10, 43) // any more bits would overflow a Duration
 	if err != nil {
 		return Unknown

@@ -54,8 +54,8 @@ func quote(text string) string {
 }
 
 // Read returns the warnings in the headers, also if a proxy has joined them with commas. It ignores malformed values.
-func Read(h http.Header) (warnings []*carillonv1.Warning) {
-	for _, value := range h[Header] {
+func Read(h interface{ Values(name string) []string }) (warnings []*carillonv1.Warning) {
+	for _, value := range h.Values(Header) {
 		var list []wire
 		if json.Unmarshal([]byte("["+value+"]"), &list) != nil {
 			continue

@@ -16,8 +16,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/route"
@@ -33,11 +34,11 @@ type httpClient struct {
 	clusterv1connect.NodeServiceClient
 }
 
-func (httpClient) Poll(context.Context, *connect.Request[clusterv1.PollRequest]) (*connect.Response[clusterv1.PollResponse], error) {
+func (httpClient) Poll(context.Context, *clusterv1.PollRequest) (*clusterv1.PollResponse, error) {
 	return nil, errUsedHTTP
 }
 
-func (httpClient) Propose(context.Context, *connect.Request[clusterv1.ProposeRequest]) (*connect.Response[clusterv1.ProposeResponse], error) {
+func (httpClient) Propose(context.Context, *clusterv1.ProposeRequest) (*clusterv1.ProposeResponse, error) {
 	return nil, errUsedHTTP
 }
 
@@ -108,9 +109,9 @@ func (p *pair) poll(id string, wait time.Duration) (sent bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent = true }})
-	res, err := p.client.Poll(ctx, connect.NewRequest(&clusterv1.PollRequest{Store: "b", ClaimId: id, WaitMs: wait.Milliseconds(), MaxBytes: maxPollBytes}))
-	if err == nil && res.Msg.Executions[0].ClaimId != id {
-		err = fmt.Errorf("%s got the response for %s", id, res.Msg.Executions[0].ClaimId)
+	res, err := p.client.Poll(ctx, &clusterv1.PollRequest{Store: "b", ClaimId: id, WaitMs: wait.Milliseconds(), MaxBytes: maxPollBytes})
+	if err == nil && res.Executions[0].ClaimId != id {
+		err = fmt.Errorf("%s got the response for %s", id, res.Executions[0].ClaimId)
 	}
 	return sent, err
 }
@@ -134,7 +135,7 @@ func TestConcurrentCallsGetTheirOwnResponses(t *testing.T) {
 func TestErrorsKeepTheirCodes(t *testing.T) {
 	withPair(t, func(t *testing.T, p *pair) {
 		for id, want := range map[string]connect.Code{"in use": connect.CodeAlreadyExists, "panic": connect.CodeInternal} {
-			if _, err := p.poll(id, 0); !connect.IsWireError(err) || connect.CodeOf(err) != want {
+			if _, err := p.poll(id, 0); !rpcerror.IsResponse(err) || connect.CodeOf(err) != want {
 				t.Errorf("%s: got %v, want %s", id, err, want)
 			}
 		}
@@ -144,7 +145,7 @@ func TestErrorsKeepTheirCodes(t *testing.T) {
 func TestABrokenConnectionIsAmbiguousAndReleasesTheLeases(t *testing.T) {
 	withPair(t, func(t *testing.T, p *pair) {
 		time.AfterFunc(time.Millisecond, func() { (<-p.conns).Close() })
-		if sent, err := p.poll("lost", time.Second); !sent || !errors.Is(err, io.EOF) || connect.IsWireError(err) || <-p.released != "lost" {
+		if sent, err := p.poll("lost", time.Second); !sent || !errors.Is(err, io.EOF) || rpcerror.IsResponse(err) || <-p.released != "lost" {
 			t.Errorf("sent %t, error %v", sent, err)
 		}
 		p.connect(t)
@@ -187,12 +188,12 @@ func TestLargeCallsUseHTTP(t *testing.T) {
 		defer cancel()
 		for _, size := range []int{maxRequestBytes, maxRequestBytes + 1} {
 			const fieldOverhead = 4
-			_, err := p.client.Propose(ctx, connect.NewRequest(&clusterv1.ProposeRequest{From: strings.Repeat("a", size-fieldOverhead)}))
+			_, err := p.client.Propose(ctx, &clusterv1.ProposeRequest{From: strings.Repeat("a", size-fieldOverhead)})
 			if errors.Is(err, errUsedHTTP) != (size > maxRequestBytes) {
 				t.Errorf("%d bytes: %v", size, err)
 			}
 		}
-		if _, err := p.client.Poll(ctx, connect.NewRequest(&clusterv1.PollRequest{MaxBytes: maxPollBytes + 1})); !errors.Is(err, errUsedHTTP) {
+		if _, err := p.client.Poll(ctx, &clusterv1.PollRequest{MaxBytes: maxPollBytes + 1}); !errors.Is(err, errUsedHTTP) {
 			t.Errorf("a large poll: %v", err)
 		}
 	})

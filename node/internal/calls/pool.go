@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/base/spans"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
@@ -90,17 +90,15 @@ type client struct {
 	addr string
 }
 
-func (c client) Propose(
-	ctx context.Context, req *connect.Request[clusterv1.ProposeRequest],
-) (*connect.Response[clusterv1.ProposeResponse], error) {
-	if req.Msg.SizeVT() > maxRequestBytes || spans.Recording(ctx) { // a trace needs the headers
+func (c client) Propose(ctx context.Context, req *clusterv1.ProposeRequest) (*clusterv1.ProposeResponse, error) {
+	if req.SizeVT() > maxRequestBytes || spans.Recording(ctx) { // a trace needs the headers
 		return c.NodeServiceClient.Propose(ctx, req)
 	}
 	return unary(ctx, c.pool.linkTo(c.addr), kindPropose, req, c.NodeServiceClient.Propose)
 }
 
-func (c client) Poll(ctx context.Context, req *connect.Request[clusterv1.PollRequest]) (*connect.Response[clusterv1.PollResponse], error) {
-	if req.Msg.MaxBytes == 0 || req.Msg.MaxBytes > maxPollBytes {
+func (c client) Poll(ctx context.Context, req *clusterv1.PollRequest) (*clusterv1.PollResponse, error) {
+	if req.MaxBytes == 0 || req.MaxBytes > maxPollBytes {
 		return c.NodeServiceClient.Poll(ctx, req)
 	}
 	return unary(ctx, c.pool.linkTo(c.addr), kindPoll, req, c.NodeServiceClient.Poll)
@@ -108,14 +106,14 @@ func (c client) Poll(ctx context.Context, req *connect.Request[clusterv1.PollReq
 
 // unary makes a call on l or, if it cannot be sent there, over HTTP. It never sends a request twice.
 func unary[Req, Res any](
-	ctx context.Context, l *link, method kind, req *connect.Request[Req],
-	overHTTP func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error),
-) (*connect.Response[Res], error) {
+	ctx context.Context, l *link, method kind, req *Req,
+	overHTTP func(context.Context, *Req) (*Res, error),
+) (*Res, error) {
 	deadline, hasDeadline := ctx.Deadline()
 	if l == nil || !hasDeadline || ctx.Err() != nil {
 		return overHTTP(ctx, req)
 	}
-	body, err := codec.Proto{}.Marshal(req.Msg)
+	body, err := codec.Proto{}.Marshal(req)
 	if err != nil {
 		return nil, err
 	}
@@ -130,11 +128,11 @@ func unary[Req, Res any](
 	case err != nil:
 		return nil, err
 	case response.argument != 0:
-		return nil, connect.NewWireError(connect.Code(response.argument), errors.New(string(response.body)))
+		return nil, connect.NewError(connect.Code(response.argument), string(response.body)).WithRemote()
 	}
 	res := new(Res)
 	if err := (codec.Proto{}).Unmarshal(response.body, res); err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }

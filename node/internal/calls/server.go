@@ -9,8 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
@@ -86,15 +87,15 @@ func (s Server) handle(ctx context.Context, request frame) (body []byte, err err
 }
 
 func invoke[Req, Res any](
-	ctx context.Context, method func(context.Context, *connect.Request[Req]) (*connect.Response[Res], error), body []byte,
+	ctx context.Context, method func(context.Context, *Req) (*Res, error), body []byte,
 ) ([]byte, error) {
 	req := new(Req)
 	if err := (codec.Proto{}).Unmarshal(body, req); err != nil {
-		return nil, connect.NewError(connect.CodeInvalidArgument, err)
+		return nil, rpcerror.Wrap(connect.CodeInvalidArgument, err)
 	}
-	res, err := method(ctx, connect.NewRequest(req))
+	res, err := method(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	return codec.Proto{}.Marshal(res.Msg)
+	return codec.Proto{}.Marshal(res)
 }

@@ -2,14 +2,16 @@ package export
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -25,24 +27,24 @@ const (
 
 // Handler returns the handler through which other nodes read the snapshots, and its path.
 func (ss *Snapshots) Handler() (path string, handler http.Handler) {
-	path, handler = clusterv1connect.NewExportServiceHandler(peerService{ss},
-		connect.WithCodec(codec.Proto{}), connect.WithCompression("gzip", nil, nil), connect.WithReadMaxBytes(maxRequestBytes))
+	server := peerrpc.NewServer()
+	clusterv1connect.RegisterExportServiceHandler(server, peerService{ss})
+	path, handler = peerrpc.Handler(server,
+		connecthttp.WithCodecs(codec.Proto{}), connecthttp.WithCompressors(), connecthttp.WithReadMaxBytes(maxRequestBytes))
 	return path, httpserver.Limit(handler, maxRequestBytes)
 }
 
 type peerService struct{ snapshots *Snapshots }
 
-func (p peerService) ExportRows(
-	ctx context.Context, req *connect.Request[clusterv1.ExportRowsRequest],
-) (*connect.Response[clusterv1.ExportRowsResponse], error) {
-	if req.Msg.Store != p.snapshots.Local.Store {
-		return nil, connect.NewError(connect.CodeUnavailable, errors.New("another store has this address now"))
+func (p peerService) ExportRows(ctx context.Context, req *clusterv1.ExportRowsRequest) (*clusterv1.ExportRowsResponse, error) {
+	if req.Store != p.snapshots.Local.Store {
+		return nil, connect.NewError(connect.CodeUnavailable, "another store has this address now")
 	}
-	res, err := p.snapshots.Page(ctx, req.Msg)
+	res, err := p.snapshots.Page(ctx, req)
 	if err != nil {
-		return nil, connect.NewError(connect.CodeUnavailable, err)
+		return nil, rpcerror.Wrap(connect.CodeUnavailable, err)
 	}
-	return connect.NewResponse(res), nil
+	return res, nil
 }
 
 // Peers reads the snapshots of other nodes.
@@ -60,11 +62,11 @@ func (p Peers) page(ctx context.Context, req *clusterv1.ExportRowsRequest) (*clu
 	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	client := clusterv1connect.NewExportServiceClient(p.HTTP, "https://"+addr,
-		connect.WithCodec(codec.Proto{}), connect.WithAcceptCompression("gzip", nil, nil), connect.WithReadMaxBytes(maxResponseBytes))
-	res, err := client.ExportRows(ctx, connect.NewRequest(req))
+	client := clusterv1connect.NewExportServiceClient(peerrpc.Client(p.HTTP, addr,
+		connecthttp.WithCodecs(codec.Proto{}), connecthttp.WithCompressors(), connecthttp.WithReadMaxBytes(maxResponseBytes)))
+	res, err := client.ExportRows(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", addr, err)
 	}
-	return res.Msg, nil
+	return res, nil
 }

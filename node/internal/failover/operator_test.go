@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/internal/control"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	"github.com/carillon-scheduler/carillon/node/internal/standby"
 	"github.com/carillon-scheduler/carillon/node/peer"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -48,22 +49,23 @@ func newTestRegion(t *testing.T) *testRegion {
 }
 
 func (r *testRegion) RoundTrip(req *http.Request) (*http.Response, error) {
-	name, mux, res := req.URL.Host, http.NewServeMux(), httptest.NewRecorder()
+	name, server, res := req.URL.Host, peerrpc.NewServer(), httptest.NewRecorder()
 	if err := r.failures[name]; err != nil {
 		return nil, err
 	}
-	reportCall.mount(mux, name, func(context.Context, struct{}) (Report, error) {
+	server.Register(reportCall.servedBy(name, func(context.Context, struct{}) (Report, error) {
 		if name == "home" {
 			return Report{Inventory: Inventory{Health: Health{Led: 1}}}, nil
 		}
 		return r.b, nil
-	})
-	findHomeCall.mount(mux, name, func(context.Context, []Node) (string, error) { return "", nil })
-	fenceCall.mount(mux, name, func(_ context.Context, a Attempt) (struct{}, error) {
+	}))
+	server.Register(findHomeCall.servedBy(name, func(context.Context, []Node) (string, error) { return "", nil }))
+	server.Register(fenceCall.servedBy(name, func(_ context.Context, a Attempt) (struct{}, error) {
 		r.b.Running, r.b.IsRequested = &Record{Attempt: a, Stage: Promoted}, true
 		return struct{}{}, nil
-	})
-	mux.ServeHTTP(res, req)
+	}))
+	_, handler := peerrpc.Handler(server, callOptions...)
+	handler.ServeHTTP(res, req)
 	return res.Result(), nil
 }
 

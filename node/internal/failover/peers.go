@@ -5,12 +5,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
@@ -42,20 +45,39 @@ type request[Req any] struct {
 
 type jsonCodec struct{}
 
-func (jsonCodec) Name() string                       { return "json" }
-func (jsonCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
-func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+func (jsonCodec) Name() string { return "json" }
 
-var callOptions = connect.WithOptions(connect.WithCodec(jsonCodec{}), connect.WithReadMaxBytes(maxMessageBytes))
+func (jsonCodec) MarshalWrite(_ context.Context, dst io.Writer, v any) error {
+	return json.NewEncoder(dst).Encode(v)
+}
 
-func (m method[Req, Res]) mount(mux *http.ServeMux, self string, handle func(context.Context, Req) (Res, error)) {
-	mux.Handle(servicePath+m.name, connect.NewUnaryHandlerSimple(servicePath+m.name, func(ctx context.Context, req *request[Req]) (*Res, error) {
+func (jsonCodec) UnmarshalRead(_ context.Context, src io.Reader, v any) error {
+	return json.NewDecoder(src).Decode(v)
+}
+
+var callOptions = []connecthttp.Option{connecthttp.WithCodecs(jsonCodec{}), connecthttp.WithReadMaxBytes(maxMessageBytes)}
+
+func (m method[Req, Res]) spec() connect.Spec {
+	return connect.Spec{StreamType: connect.StreamTypeUnary, Procedure: servicePath + m.name}
+}
+
+// servedBy binds the call to its handler on the store self.
+func (m method[Req, Res]) servedBy(self string, handle func(context.Context, Req) (Res, error)) connect.Method {
+	serve := func(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+		var req request[Req]
+		if err := stream.Receive(&req); err != nil {
+			return err
+		}
 		if req.Store != self {
-			return nil, fmt.Errorf("this is store %s, not %s", self, req.Store)
+			return fmt.Errorf("this is store %s, not %s", self, req.Store)
 		}
 		res, err := handle(ctx, req.Body)
-		return &res, err
-	}, callOptions))
+		if err != nil {
+			return err
+		}
+		return stream.Send(&res)
+	}
+	return connect.Method{Spec: m.spec(), Handler: serve}
 }
 
 // result is the outcome of a call to one node.
@@ -76,22 +98,16 @@ func (m method[Req, Res]) callAll(
 			r.res, r.err = local(ctx, req)
 			return r
 		}
-		client := connect.NewClient[request[Req], Res](p.cfg.Client(), "https://"+n.Addr+servicePath+m.name, callOptions)
-		res, err := client.CallUnary(ctx, connect.NewRequest(&request[Req]{n.Store, req}))
-		if r.err = err; err == nil {
-			r.res = *res.Msg
-		}
+		r.err = peerrpc.Client(p.cfg.Client(), n.Addr, callOptions...).CallUnary(ctx, m.spec(), &request[Req]{n.Store, req}, &r.res)
 		return r
 	})
 }
 
 // Handler returns the path and handler of the service that other nodes call.
 func (p *Participant) Handler() (string, http.Handler) {
-	mux := http.NewServeMux()
-	reportCall.mount(mux, p.cfg.Self.Store, p.report)
-	fenceCall.mount(mux, p.cfg.Self.Store, p.fence)
-	findHomeCall.mount(mux, p.cfg.Self.Store, p.findHome)
-	return servicePath, mux
+	server, self := peerrpc.NewServer(), p.cfg.Self.Store
+	server.Register(reportCall.servedBy(self, p.report), fenceCall.servedBy(self, p.fence), findHomeCall.servedBy(self, p.findHome))
+	return peerrpc.Handler(server, callOptions...)
 }
 
 // collect returns the reports of the nodes that respond, and the other nodes. apart are those of them whose handshake has shown

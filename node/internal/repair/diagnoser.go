@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net/http"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -47,35 +49,35 @@ func (d *Diagnoser) Diagnose(ctx context.Context, storeID string, shard uint32) 
 	if !ok {
 		return nil, fmt.Errorf("store %s has no address", storeID)
 	}
-	client := clusterv1connect.NewDiagnosisServiceClient(d.http, "https://"+addr, connect.WithReadMaxBytes(maxDiagnosisBytes))
-	res, err := client.Diagnose(ctx, connect.NewRequest(&clusterv1.DiagnoseRequest{Store: storeID, Shard: shard}))
+	client := clusterv1connect.NewDiagnosisServiceClient(peerrpc.Client(d.http, addr, connecthttp.WithReadMaxBytes(maxDiagnosisBytes)))
+	res, err := client.Diagnose(ctx, &clusterv1.DiagnoseRequest{Store: storeID, Shard: shard})
 	if err != nil {
 		return nil, err
 	}
-	if res.Msg.Diagnosis == nil {
+	if res.Diagnosis == nil {
 		return nil, fmt.Errorf("store %s returned no diagnosis", storeID)
 	}
-	return res.Msg.Diagnosis, nil
+	return res.Diagnosis, nil
 }
 
 // Handler returns the path and handler of the service that other nodes call.
 func (d *Diagnoser) Handler() (string, http.Handler) {
-	return clusterv1connect.NewDiagnosisServiceHandler(diagnosisService{d}, connect.WithReadMaxBytes(maxRequestBytes))
+	server := peerrpc.NewServer()
+	clusterv1connect.RegisterDiagnosisServiceHandler(server, diagnosisService{d})
+	return peerrpc.Handler(server, connecthttp.WithReadMaxBytes(maxRequestBytes))
 }
 
 type diagnosisService struct{ diagnoser *Diagnoser }
 
-func (s diagnosisService) Diagnose(
-	ctx context.Context, req *connect.Request[clusterv1.DiagnoseRequest],
-) (*connect.Response[clusterv1.DiagnoseResponse], error) {
-	if own := s.diagnoser.local.Store; req.Msg.Store != own {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", own, req.Msg.Store))
+func (s diagnosisService) Diagnose(ctx context.Context, req *clusterv1.DiagnoseRequest) (*clusterv1.DiagnoseResponse, error) {
+	if own := s.diagnoser.local.Store; req.Store != own {
+		return nil, connect.Errorf(connect.CodeFailedPrecondition, "this is store %s, not %s", own, req.Store)
 	}
-	diagnosis, err := s.diagnoser.diagnoseLocal(ctx, req.Msg.Shard)
+	diagnosis, err := s.diagnoser.diagnoseLocal(ctx, req.Shard)
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&clusterv1.DiagnoseResponse{Diagnosis: diagnosis}), nil
+	return &clusterv1.DiagnoseResponse{Diagnosis: diagnosis}, nil
 }
 
 func (d *Diagnoser) diagnoseLocal(ctx context.Context, shard uint32) (_ *storagev1.Diagnosis, err error) {

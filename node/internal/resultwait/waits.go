@@ -9,11 +9,14 @@ import (
 	"net/http"
 	"slices"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 )
@@ -64,36 +67,35 @@ func (w *Waits) AwaitChange(ctx context.Context, shard uint32, subject eventlog.
 	if subject.Execution != (fsm.Identity{}) {
 		req.ExecutionId = subject.Execution.String()
 	}
-	client := clusterv1connect.NewWaitServiceClient(w.gateway.Peers.Client, "https://"+addr, connect.WithReadMaxBytes(maxWaitMessageBytes))
-	_, err := client.AwaitChange(ctx, connect.NewRequest(req))
+	peer := peerrpc.Client(w.gateway.Peers.Client, addr, connecthttp.WithReadMaxBytes(maxWaitMessageBytes))
+	_, err := clusterv1connect.NewWaitServiceClient(peer).AwaitChange(ctx, req)
 	return err
 }
 
 // Handler returns the path and handler of the service that other nodes call.
 func (w *Waits) Handler() (string, http.Handler) {
-	return clusterv1connect.NewWaitServiceHandler(waitService{w}, connect.WithReadMaxBytes(maxWaitMessageBytes))
+	server := peerrpc.NewServer()
+	clusterv1connect.RegisterWaitServiceHandler(server, waitService{w})
+	return peerrpc.Handler(server, connecthttp.WithReadMaxBytes(maxWaitMessageBytes))
 }
 
 type waitService struct{ waits *Waits }
 
-func (s waitService) AwaitChange(
-	ctx context.Context, call *connect.Request[clusterv1.AwaitChangeRequest],
-) (*connect.Response[clusterv1.AwaitChangeResponse], error) {
-	req := call.Msg
+func (s waitService) AwaitChange(ctx context.Context, req *clusterv1.AwaitChangeRequest) (*clusterv1.AwaitChangeResponse, error) {
 	if own := s.waits.gateway.Local.Store; req.Store != own {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", own, req.Store))
+		return nil, connect.Errorf(connect.CodeFailedPrecondition, "this is store %s, not %s", own, req.Store)
 	}
 	subject := eventlog.Subject{Job: fsm.JobRef{Tenant: req.Tenant, JobID: req.JobId}}
 	if req.ExecutionId != "" {
 		id, err := fsm.ParseExecutionID(req.ExecutionId)
 		if err != nil {
-			return nil, connect.NewError(connect.CodeInvalidArgument, err)
+			return nil, rpcerror.Wrap(connect.CodeInvalidArgument, err)
 		}
 		subject.Execution = id
 	}
 	err := s.waits.forwarded.AwaitChange(ctx, req.Shard, subject, req.Offset, s.waits.stopping)
 	if err != nil {
-		return nil, connect.NewError(connect.CodeUnavailable, err)
+		return nil, rpcerror.Wrap(connect.CodeUnavailable, err)
 	}
-	return connect.NewResponse(&clusterv1.AwaitChangeResponse{}), nil
+	return &clusterv1.AwaitChangeResponse{}, nil
 }

@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"net/http"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/split"
 	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/diskspace"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
+	"github.com/carillon-scheduler/carillon/node/internal/peerrpc"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
 	"github.com/carillon-scheduler/carillon/store"
@@ -30,7 +32,9 @@ type Reporter struct {
 
 // Handler returns the path and handler of the service that other nodes call.
 func (r *Reporter) Handler() (string, http.Handler) {
-	return clusterv1connect.NewSplitServiceHandler(r, connect.WithReadMaxBytes(maxMessageBytes))
+	server := peerrpc.NewServer()
+	clusterv1connect.RegisterSplitServiceHandler(server, r)
+	return peerrpc.Handler(server, connecthttp.WithReadMaxBytes(maxMessageBytes))
 }
 
 // request returns the report of a store, which may be this node's.
@@ -41,25 +45,19 @@ func (r *Reporter) request(ctx context.Context, req *clusterv1.ReportSplitReques
 		if !ok {
 			return nil, fmt.Errorf("store %s has no address", req.Store)
 		}
-		service = clusterv1connect.NewSplitServiceClient(r.Peers.Client, "https://"+addr, connect.WithReadMaxBytes(maxMessageBytes))
+		service = clusterv1connect.NewSplitServiceClient(peerrpc.Client(r.Peers.Client, addr, connecthttp.WithReadMaxBytes(maxMessageBytes)))
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	res, err := service.ReportSplit(ctx, connect.NewRequest(req))
-	if err != nil {
-		return nil, err
-	}
-	return res.Msg, nil
+	return service.ReportSplit(ctx, req)
 }
 
 // ReportSplit implements clusterv1connect.SplitServiceHandler.
-func (r *Reporter) ReportSplit(
-	ctx context.Context, req *connect.Request[clusterv1.ReportSplitRequest],
-) (_ *connect.Response[split.Report], err error) {
-	if req.Msg.Store != r.Local.Store {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("this is store %s, not %s", r.Local.Store, req.Msg.Store))
+func (r *Reporter) ReportSplit(ctx context.Context, req *clusterv1.ReportSplitRequest) (_ *split.Report, err error) {
+	if req.Store != r.Local.Store {
+		return nil, connect.Errorf(connect.CodeFailedPrecondition, "this is store %s, not %s", r.Local.Store, req.Store)
 	}
-	status, _ := r.Local.Host.StatusOf(req.Msg.Shard)
+	status, _ := r.Local.Host.StatusOf(req.Shard)
 	report := split.ReportOf(status, r.Local.Map.Current())
 	if disk := r.Disk(); disk.Total > 0 {
 		report.SpareBytes = new(disk.Free - min(disk.Free, disk.Reserve))
@@ -75,12 +73,12 @@ func (r *Reporter) ReportSplit(
 			return nil, err
 		}
 	}
-	if id := req.Msg.VerificationId; id != "" {
-		if report.Verification, err = r.Verification(ctx, &clusterv1.VerificationRequest{Shard: req.Msg.Shard, Id: id}); err != nil {
+	if id := req.VerificationId; id != "" {
+		if report.Verification, err = r.Verification(ctx, &clusterv1.VerificationRequest{Shard: req.Shard, Id: id}); err != nil {
 			return nil, err
 		}
 	}
-	return connect.NewResponse(report), nil
+	return report, nil
 }
 
 // jobKinds are the kinds of rows that a split divides. The raft log, events, audit records and settings would be as large in a child.

@@ -12,12 +12,14 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -72,9 +74,9 @@ func InvalidArgument(list []*carillonv1.FieldViolation) error {
 	if n := len(list) - 1; n > 0 {
 		text = fmt.Sprintf("%s (and %d more)", text, n)
 	}
-	err := connect.NewError(connect.CodeInvalidArgument, errors.New(text))
+	err := connect.NewError(connect.CodeInvalidArgument, text)
 	for _, violation := range list {
-		AddDetail(err, violation)
+		err = WithDetail(err, violation)
 	}
 	return err
 }
@@ -92,23 +94,34 @@ func NewViolation(field, format string, args ...any) *carillonv1.FieldViolation 
 
 // NotFound returns a not_found error.
 func NotFound(format string, args ...any) error {
-	return connect.NewError(connect.CodeNotFound, fmt.Errorf(format, args...))
+	return rpcerror.Wrap(connect.CodeNotFound, fmt.Errorf(format, args...))
 }
 
-// AddDetail attaches msg to err. It panics if msg cannot be marshaled, which cannot happen for the API's own messages.
-func AddDetail(err *connect.Error, msg proto.Message) {
-	detail, detailErr := connect.NewErrorDetail(msg)
+// WithDetail returns err with msg attached. It panics if msg cannot be marshaled, which cannot happen for the API's own messages.
+func WithDetail(err *connect.Error, msg proto.Message) *connect.Error {
+	detail, detailErr := connectproto.NewErrorDetail(msg)
 	if detailErr != nil {
 		panic(fmt.Sprintf("marshal error detail %T: %v", msg, detailErr))
 	}
-	err.AddDetail(detail)
+	return err.WithDetail(detail)
 }
 
-// addRetryHint adds a RetryHint detail and a Retry-After header to err.
-func addRetryHint(err *connect.Error, after time.Duration) {
-	AddDetail(err, &carillonv1.RetryHint{RetryAfter: durationpb.New(after)})
-	seconds := max(1, int64(math.Ceil(after.Seconds())))
-	err.Meta().Set("Retry-After", strconv.FormatInt(seconds, 10))
+func withRetryHint(err *connect.Error, after time.Duration) *connect.Error {
+	return WithDetail(err, &carillonv1.RetryHint{RetryAfter: durationpb.New(after)})
+}
+
+// Header returns the HTTP header that accompanies err, or empty strings if there is none.
+func Header(err *connect.Error) (name, value string) {
+	if err.Code() == connect.CodeUnauthenticated {
+		return "WWW-Authenticate", `Bearer realm="carillon"`
+	}
+	for _, detail := range rpcerror.Details(err) {
+		if hint, ok := detail.(*carillonv1.RetryHint); ok {
+			seconds := max(1, int64(math.Ceil(hint.RetryAfter.AsDuration().Seconds())))
+			return "Retry-After", strconv.FormatInt(seconds, 10)
+		}
+	}
+	return "", ""
 }
 
 // FromRefusal converts a rejection by the state machine to an API error.
@@ -120,23 +133,23 @@ func FromRefusal(r *fsm.Refusal) error {
 	if code == connect.CodeInvalidArgument {
 		return InvalidField(r.Field, "%s", r.Message)
 	}
-	err := connect.NewError(code, errors.New(r.Message))
+	err := connect.NewError(code, r.Message)
 	switch code {
 	case connect.CodeAlreadyExists:
-		AddDetail(err, &carillonv1.IdempotencyConflict{Fields: r.Fields})
+		err = WithDetail(err, &carillonv1.IdempotencyConflict{Fields: r.Fields})
 	case connect.CodeAborted:
-		AddDetail(err, &carillonv1.VersionConflict{CurrentVersion: r.Version})
+		err = WithDetail(err, &carillonv1.VersionConflict{CurrentVersion: r.Version})
 	case connect.CodeFailedPrecondition:
 		if r.Field != "" {
-			AddDetail(err, &carillonv1.FieldViolation{Field: r.Field, Description: r.Message})
+			err = WithDetail(err, &carillonv1.FieldViolation{Field: r.Field, Description: r.Message})
 		}
 	case connect.CodeUnavailable:
-		addRetryHint(err, MovedRetryAfter)
+		err = withRetryHint(err, MovedRetryAfter)
 	case connect.CodeResourceExhausted:
 		// An exhausted quota has no retry hint, because it lasts until the tenant's work finishes. Clients use the missing
 		// hint to distinguish it from overload.
 		if backend.IsDiskReserve(r) {
-			addRetryHint(err, backend.DiskReserveRetryAfter)
+			err = withRetryHint(err, backend.DiskReserveRetryAfter)
 		}
 	}
 	return err
@@ -156,7 +169,7 @@ func WithJobPrefix(r *fsm.Refusal) *fsm.Refusal {
 // generic internal error; the original text belongs only in the log.
 func From(err error) (apiErr *connect.Error, known bool) {
 	if errors.As(err, &apiErr) {
-		return apiErr, true
+		return rpcerror.PassOn(apiErr), true
 	}
 	var (
 		unavailable *shard.Unavailable
@@ -166,49 +179,37 @@ func From(err error) (apiErr *connect.Error, known bool) {
 		corrupt     *shard.CorruptError
 	)
 	switch {
-	case errors.As(err, &unavailable):
-		apiErr = connect.NewError(connect.CodeUnavailable, unavailable)
-		if unavailable.Ambiguous {
-			// A retry hint would promise that nothing was applied.
-			apiErr = connect.NewError(connect.CodeUnavailable,
-				fmt.Errorf("%w; it may have been applied: retry with the same identity (id or idempotency key)", unavailable))
-		} else {
-			addRetryHint(apiErr, unavailable.RetryAfter)
-		}
-		return apiErr, true
+	case errors.As(err, &unavailable) && unavailable.Ambiguous:
+		// A retry hint would promise that nothing was applied.
+		return rpcerror.Wrap(connect.CodeUnavailable,
+			fmt.Errorf("%w; it may have been applied: retry with the same identity (id or idempotency key)", unavailable)), true
+	case unavailable != nil:
+		return withRetryHint(rpcerror.Wrap(connect.CodeUnavailable, unavailable), unavailable.RetryAfter), true
 	case errors.As(err, &overloaded):
-		apiErr = connect.NewError(connect.CodeResourceExhausted, overloaded)
-		addRetryHint(apiErr, overloaded.RetryAfter)
-		return apiErr, true
+		return withRetryHint(rpcerror.Wrap(connect.CodeResourceExhausted, overloaded), overloaded.RetryAfter), true
 	case errors.As(err, &limited):
-		apiErr = connect.NewError(connect.CodeResourceExhausted, limited)
-		addRetryHint(apiErr, limited.RetryAfter)
-		return apiErr, true
+		return withRetryHint(rpcerror.Wrap(connect.CodeResourceExhausted, limited), limited.RetryAfter), true
 	case errors.As(err, &refused):
 		if errors.As(FromRefusal(refused.Refusal), &apiErr) {
 			return apiErr, true
 		}
 	case errors.As(err, &corrupt):
-		return connect.NewError(connect.CodeInternal, corrupt), true
+		return rpcerror.Wrap(connect.CodeInternal, corrupt), true
 	case errors.Is(err, context.Canceled):
-		return connect.NewError(connect.CodeCanceled, errors.New("the caller cancelled the request or disconnected")), true
+		return connect.NewError(connect.CodeCanceled, "the caller cancelled the request or disconnected"), true
 	case errors.Is(err, context.DeadlineExceeded):
 		return connect.NewError(connect.CodeDeadlineExceeded,
-			errors.New("the deadline passed; the outcome is unknown: retry with the same identity (id or idempotency key)")), true
+			"the deadline passed; the outcome is unknown: retry with the same identity (id or idempotency key)"), true
 	}
-	return connect.NewError(connect.CodeInternal, errors.New("internal error")), false
+	return connect.NewError(connect.CodeInternal, "internal error"), false
 }
 
 // Item converts an error to the result of one batch item.
 func Item(err error) *carillonv1.ItemError {
 	apiErr, _ := From(err)
 	item := &carillonv1.ItemError{Code: apiErr.Code().String(), Message: apiErr.Message()}
-	for _, detail := range apiErr.Details() {
-		value, err := detail.Value()
-		if err != nil {
-			panic(fmt.Sprintf("read own error detail: %v", err))
-		}
-		switch value := value.(type) {
+	for _, detail := range rpcerror.Details(apiErr) {
+		switch value := detail.(type) {
 		case *carillonv1.FieldViolation:
 			if item.Field == "" {
 				item.Field = value.Field

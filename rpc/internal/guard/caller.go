@@ -3,12 +3,11 @@ package guard
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"hash"
 	"log/slog"
 	"net/http"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -136,8 +135,8 @@ func (c *Caller) AuthorizeConsumer(ctx context.Context, name, requirement string
 		if s.kind, s.name = "event-consumer", name; isAllowed(s.principal) {
 			return nil
 		}
-		return connect.NewError(connect.CodePermissionDenied,
-			fmt.Errorf("%s may not use event consumer %q: that needs %s", s.principal.Name, name, requirement))
+		return connect.Errorf(connect.CodePermissionDenied,
+			"%s may not use event consumer %q: that needs %s", s.principal.Name, name, requirement)
 	})
 }
 

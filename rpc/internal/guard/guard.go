@@ -11,10 +11,11 @@ import (
 	"errors"
 	"log/slog"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
@@ -71,8 +72,7 @@ func (g *Guard) Authenticate(c *Caller) error {
 		return &shard.Unavailable{Reason: err.Error(), RetryAfter: securityRetryAfter}
 	}
 	c.Principal = nil
-	denial := connect.NewError(connect.CodeUnauthenticated, err)
-	denial.Meta().Set("WWW-Authenticate", `Bearer realm="carillon"`)
+	denial := rpcerror.Wrap(connect.CodeUnauthenticated, err)
 	if c.deny(denial) == nil {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -124,7 +124,7 @@ func (s *scope) need(p access.Permission, tenant, queue span) error {
 }
 
 func denied(principal *access.Principal, p access.Permission, where string) error {
-	return connect.NewError(connect.CodePermissionDenied, fmt.Errorf("%s needs %s%s", principal.Name, p.Requirement(), where))
+	return connect.Errorf(connect.CodePermissionDenied, "%s needs %s%s", principal.Name, p.Requirement(), where)
 }
 
 // needStored is need for a queue that was read from storage, which the error must not name.

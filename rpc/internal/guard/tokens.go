@@ -11,11 +11,12 @@ import (
 	"errors"
 	"strings"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 )
@@ -41,7 +42,7 @@ func (c *Caller) AcceptsLease(t LeaseToken, executionID string) bool {
 	if c.Mode != access.Off {
 		want := c.SignLease(t, executionID)
 		isGenuine := t.isSigned && c.hasSigningKey && hmac.Equal(t.signature[:], want.signature[:])
-		if !isGenuine && c.deny(connect.NewError(connect.CodePermissionDenied, errToken)) != nil {
+		if !isGenuine && c.deny(rpcerror.Wrap(connect.CodePermissionDenied, errToken)) != nil {
 			return false
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -133,7 +133,7 @@ func needAdopted(s *scope, id fsm.Identity, t *storagev1.Template) error {
 	}
 	err := cmp.Or(s.needStored(access.Operate, id.Tenant, t.Queue), needSteps(s, access.Operate, id.Tenant, t.Steps))
 	if denial, ok := errors.AsType[*connect.Error](err); ok {
-		return connect.NewError(denial.Code(), fmt.Errorf("%s, because %s would adopt the job's current definition", denial.Message(), id))
+		return connect.Errorf(denial.Code(), "%s, because %s would adopt the job's current definition", denial.Message(), id)
 	}
 	return err
 }
@@ -144,7 +144,7 @@ func needRunSteps(s *scope, p access.Permission, e *storagev1.Execution) error {
 		return err
 	}
 	if denial, ok := errors.AsType[*connect.Error](needSteps(s, p, e.Tenant, e.Template.Steps)); ok {
-		return connect.NewError(denial.Code(), fmt.Errorf("%s, because the call would affect the workflow run %s", denial.Message(), fsm.ExecutionID(e)))
+		return connect.Errorf(denial.Code(), "%s, because the call would affect the workflow run %s", denial.Message(), fsm.ExecutionID(e))
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func needDebouncedSteps(s *scope, found query.Debounced) error {
 	}
 	for _, steps := range found.Workflows {
 		if denial, ok := errors.AsType[*connect.Error](needSteps(s, access.Write, s.tenant, steps)); ok {
-			return connect.NewError(denial.Code(), fmt.Errorf("%s, because the debounce key would replace or cancel that workflow", denial.Message()))
+			return connect.Errorf(denial.Code(), "%s, because the debounce key would replace or cancel that workflow", denial.Message())
 		}
 	}
 	return needChildQueues(s, access.Write, s.tenant, found.ChildQueues, "the job that it supersedes")

@@ -2,12 +2,11 @@ package propose
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -103,7 +102,7 @@ func (g *LevelGate) RequireLevel(ctx context.Context, level uint32, feature stri
 	if ok, err := g.isOpen(ctx, level); ok || err != nil {
 		return err
 	}
-	return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
+	return connect.Errorf(connect.CodeFailedPrecondition,
 		"%s needs state machine level %d, which the cluster reaches once every node is upgraded and --raise-level-after has passed",
-		feature, level))
+		feature, level)
 }

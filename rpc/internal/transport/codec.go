@@ -3,11 +3,14 @@ package transport
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"unicode/utf8"
 
+	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -20,6 +23,11 @@ import (
 
 // BinaryCodec is Connect's "proto" codec. Strings are not checked for UTF-8 here: the handlers do, and name the field.
 type BinaryCodec struct{ codec.Proto }
+
+// UnmarshalRead decodes the message in src.
+func (c BinaryCodec) UnmarshalRead(_ context.Context, src io.Reader, message any) error {
+	return codec.Decode(src, message, c.Unmarshal)
+}
 
 // Unmarshal copies what it keeps: data is one of Connect's pooled buffers.
 func (c BinaryCodec) Unmarshal(data []byte, message any) error {
@@ -36,16 +44,10 @@ func (c BinaryCodec) Unmarshal(data []byte, message any) error {
 
 // jsonCodec is Connect's "json" codec. It rejects unknown fields, so that a misspelled field is not mistaken for an unset
 // one.
-type jsonCodec struct{ name string }
+type jsonCodec struct{ *connectproto.JSONCodec }
 
-func (c jsonCodec) Name() string { return c.name }
-
-func (jsonCodec) Marshal(message any) ([]byte, error) {
-	m, ok := message.(proto.Message)
-	if !ok {
-		return nil, fmt.Errorf("marshal %T: not a message", message)
-	}
-	return protojson.Marshal(m)
+func (c jsonCodec) UnmarshalRead(_ context.Context, src io.Reader, message any) error {
+	return codec.Decode(src, message, c.Unmarshal)
 }
 
 func (jsonCodec) Unmarshal(data []byte, message any) error {

@@ -13,8 +13,12 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// envelopeBytes is the prefix of a gRPC or gRPC-web message.
-const envelopeBytes = 5
+const (
+	// envelopeBytes is the prefix of a gRPC or gRPC-web message.
+	envelopeBytes = 5
+	// maxGzipRatio is the most by which DEFLATE can expand its input.
+	maxGzipRatio = 1032
+)
 
 var errNoMemory = &shard.Overloaded{Reason: "the node has no memory left for more requests", RetryAfter: time.Second}
 
@@ -54,7 +58,7 @@ func isCompressed(h http.Header) bool {
 	return false
 }
 
-// Read reads the body. It fails just past the size limit, because Connect reads an oversized body to its end.
+// Read reads the body. It fails just past the size limit, because Connect limits only each message of a stream.
 func (in *intake) Read(p []byte) (int, error) {
 	if in.arrived > in.maxBytes+envelopeBytes {
 		return 0, &http.MaxBytesError{Limit: in.maxBytes}

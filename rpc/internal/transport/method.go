@@ -3,15 +3,17 @@ package transport
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -20,7 +22,6 @@ import (
 // Method is one call of the API, as each protocol needs it.
 type Method struct {
 	newRequest func() proto.Message
-	newConnect func(...connect.HandlerOption) http.Handler
 	// call is the service's handler, which mount wraps. REST calls it directly.
 	call call.Handler
 
@@ -55,13 +56,6 @@ func Unary[Req, Res any, ReqMsg message[Req], ResMsg message[Res]](handle func(c
 		}
 		return ResMsg(res), nil
 	}
-	m.newConnect = func(opts ...connect.HandlerOption) http.Handler {
-		return connect.NewUnaryHandlerSimple(m.procedure, func(ctx context.Context, req *Req) (*Res, error) {
-			res, err := m.call(ctx, ReqMsg(req))
-			typed, _ := res.(ResMsg)
-			return typed, err
-		}, opts...)
-	}
 	return m
 }
 
@@ -92,14 +86,53 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 	m.facts = facts
 	guarded := withRetryKey(facts, withPayloadForms(guard.Wrap(rule, WithStaleness(bounded))))
 	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, guarded)))
-	m.connect = m.newConnect(
-		connect.WithSchema(schema),
-		withMaxBytes(m.maxBytes),
-		connect.WithCodec(BinaryCodec{}),
-		connect.WithCodec(jsonCodec{name: "json"}),
-		connect.WithCodec(jsonCodec{name: "json; charset=utf-8"}),
-	)
+	spec := connect.Spec{StreamType: connect.StreamTypeUnary, Schema: schema, Procedure: m.procedure}
+	s.calls.Register(connect.Method{Spec: spec, Handler: m.serve})
 	rt, err := newRoute(m)
 	s.procedures[m.procedure], s.rest.routes = m, append(s.rest.routes, rt)
 	return err
+}
+
+// serve serves a Connect, gRPC or gRPC-Web call.
+func (m *Method) serve(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	req := m.newRequest()
+	if err := stream.Receive(req); err != nil {
+		return err
+	}
+	if err := ctx.Err(); err != nil {
+		return asAPIError(err)
+	}
+	res, err := m.call(ctx, req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+// procedures maps Connect and gRPC paths to methods.
+type procedures map[string]*Method
+
+// Handle implements connecthttp.ServeMux. It ignores the handlers for unknown methods, whose error comes from rest.notFound.
+func (p procedures) Handle(path string, handler http.Handler) {
+	if m := p[path]; m != nil {
+		m.connect = handler
+	}
+}
+
+// withErrorHeaders is an interceptor that adds the headers that accompany a call's error.
+func withErrorHeaders(next connect.ServerFunc) connect.ServerFunc {
+	return func(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {
+		err := next(ctx, spec, stream)
+		if apiErr, ok := errors.AsType[*connect.Error](err); ok {
+			info, _ := connect.CallInfoForServerContext(ctx)
+			metadata := info.ResponseTrailer()
+			if info.Protocol == connect.ProtocolNameConnect {
+				metadata = info.ResponseHeader()
+			}
+			if name, value := apierror.Header(apiErr); name != "" {
+				metadata.Set(name, value)
+			}
+		}
+		return err
+	}
 }

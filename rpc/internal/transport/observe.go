@@ -3,14 +3,13 @@ package transport
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"net/http"
 	"runtime/debug"
 	"strconv"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
@@ -64,7 +63,7 @@ func observed(s *Server, procedure string, handle call.Handler) call.Handler {
 			if p := recover(); p != nil {
 				s.cfg.Logger.Error("handler panicked", slog.String("procedure", procedure), slog.Any("panic", p),
 					slog.String("request_id", call.From(ctx).RequestID), slog.String("stack", string(debug.Stack())))
-				res, err = nil, connect.NewError(connect.CodeInternal, errors.New("internal error"))
+				res, err = nil, connect.NewError(connect.CodeInternal, "internal error")
 			}
 			err = s.finish(ctx, procedure, start, err)
 		}()

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
@@ -50,8 +51,8 @@ func (t *rest) serve(w http.ResponseWriter, r *http.Request, match routeMatch) {
 			return
 		}
 		w.Header().Set("Allow", strings.Join(allowed, ", "))
-		t.fail(w, http.StatusMethodNotAllowed, connect.NewError(connect.CodeUnimplemented,
-			fmt.Errorf("%s is not supported for this path; allowed: %s", r.Method, strings.Join(allowed, ", "))))
+		t.fail(w, http.StatusMethodNotAllowed, connect.Errorf(connect.CodeUnimplemented,
+			"%s is not supported for this path; allowed: %s", r.Method, strings.Join(allowed, ", ")))
 		return
 	}
 	req := found.method.newRequest()
@@ -74,7 +75,7 @@ func (t *rest) serve(w http.ResponseWriter, r *http.Request, match routeMatch) {
 func (t *rest) notFound(w http.ResponseWriter, r *http.Request) {
 	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	if isProcedure := strings.Contains(strings.Trim(first, "."), "."); isProcedure {
-		t.fail(w, http.StatusNotFound, connect.NewError(connect.CodeUnimplemented, fmt.Errorf("no such procedure: %s", r.URL.Path)))
+		t.fail(w, http.StatusNotFound, connect.Errorf(connect.CodeUnimplemented, "no such procedure: %s", r.URL.Path))
 		return
 	}
 	hint := "; the API is under /v1, such as GET /v1/jobs"
@@ -83,7 +84,7 @@ func (t *rest) notFound(w http.ResponseWriter, r *http.Request) {
 	} else if strings.HasPrefix(r.URL.Path, "/v1/") {
 		hint = ""
 	}
-	t.fail(w, http.StatusNotFound, connect.NewError(connect.CodeNotFound, fmt.Errorf("no such path: %s%s", r.URL.Path, hint)))
+	t.fail(w, http.StatusNotFound, connect.Errorf(connect.CodeNotFound, "no such path: %s%s", r.URL.Path, hint))
 }
 
 // respond writes the response message, or the field of it that the binding selects.
@@ -97,7 +98,7 @@ func (t *rest) respond(w http.ResponseWriter, found *route, res proto.Message) {
 	}
 	if err != nil {
 		t.log.Error("failed to encode the response", slog.String("procedure", found.method.procedure), slog.Any("error", err))
-		t.fail(w, http.StatusInternalServerError, connect.NewError(connect.CodeInternal, errors.New("internal error")))
+		t.fail(w, http.StatusInternalServerError, connect.NewError(connect.CodeInternal, "internal error"))
 		return
 	}
 	t.write(w, http.StatusOK, body)
@@ -113,15 +114,11 @@ type restError struct {
 // fail writes an error. Details are readable JSON with their type in "@type".
 func (t *rest) fail(w http.ResponseWriter, status int, err *connect.Error) {
 	out := restError{Code: err.Code().String(), Message: err.Message()}
-	for _, detail := range err.Details() {
-		value, valueErr := detail.Value()
-		if valueErr != nil {
-			panic(fmt.Sprintf("read own error detail: %v", valueErr))
-		}
-		out.Details = append(out.Details, detailJSON(value))
+	for _, detail := range rpcerror.Details(err) {
+		out.Details = append(out.Details, detailJSON(detail))
 	}
-	for name, values := range err.Meta() {
-		w.Header()[name] = values
+	if name, value := apierror.Header(err); name != "" {
+		w.Header().Set(name, value)
 	}
 	body, marshalErr := json.Marshal(out)
 	if marshalErr != nil {
@@ -213,7 +210,7 @@ func (rt *route) readBody(w http.ResponseWriter, r *http.Request) (body []byte, 
 	case errors.As(err, &apiErr):
 		return nil, apierror.HTTPStatus[apiErr.Code()], apiErr
 	case err != nil:
-		return nil, http.StatusBadRequest, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("read body: %w", err))
+		return nil, http.StatusBadRequest, rpcerror.Wrap(connect.CodeInvalidArgument, fmt.Errorf("read body: %w", err))
 	case len(body) == 0:
 		return nil, 0, nil
 	case !rt.hasBody:

@@ -13,9 +13,10 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"connectrpc.com/connect/v2/connectproto"
 	connectcors "connectrpc.com/cors"
-	"connectrpc.com/grpchealth"
 	"github.com/rs/cors"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/protobuf/proto"
@@ -61,9 +62,9 @@ type Config struct {
 
 // Server routes each HTTP request to a method, and applies size limits, the memory budget, logging and metrics.
 type Server struct {
-	cfg Config
-	// procedures maps Connect and gRPC paths to methods.
-	procedures map[string]*Method
+	cfg        Config
+	calls      *connect.Server
+	procedures procedures
 	rest       rest
 	// others serves gRPC health and reflection, and the metrics.
 	others *http.ServeMux
@@ -71,7 +72,9 @@ type Server struct {
 
 // NewServer returns a server for the API. It fails unless methods has a handler for every call in the proto files.
 func NewServer(cfg Config, methods []*Method) (*Server, error) {
-	s := &Server{cfg: cfg, procedures: map[string]*Method{}, rest: rest{log: cfg.Logger}, others: http.NewServeMux()}
+	s := &Server{
+		cfg: cfg, calls: connect.NewServer(withErrorHeaders), procedures: procedures{}, rest: rest{log: cfg.Logger}, others: http.NewServeMux(),
+	}
 	byRequest := map[protoreflect.FullName]*Method{}
 	for _, m := range methods {
 		byRequest[proto.MessageName(m.newRequest())] = m
@@ -89,6 +92,12 @@ func NewServer(cfg Config, methods []*Method) (*Server, error) {
 	}
 	create := s.procedures[carillonv1connect.JobServiceCreateJobProcedure]
 	create.call = thenWait(create.call, s.procedures[carillonv1connect.ActivityServiceWaitJobProcedure].call)
+	connecthttp.Mount(s.procedures, s.calls,
+		connecthttp.WithCodecs(BinaryCodec{}, jsonCodec{connectproto.NewJSONCodec()}),
+		connecthttp.WithConditionalOptions(func(spec connect.Spec) []connecthttp.Option {
+			return []connecthttp.Option{connecthttp.WithReadMaxBytes(s.procedures[spec.Procedure].maxBytes)}
+		}),
+	)
 	sortRoutes(s.rest.routes)
 	s.mountOthers(slices.Compact(services))
 	return s, nil
@@ -137,7 +146,7 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	// The epoch is checked before the credentials, because an old home does not know the tokens that the new one has created.
 	epoch := s.cfg.Failover()
 	superseded := checkFailover(epoch, r.Header, c.Header())
-	if superseded == nil && strings.HasPrefix(r.URL.Path, "/"+grpchealth.HealthV1ServiceName+"/") {
+	if superseded == nil && strings.HasPrefix(r.URL.Path, "/"+healthService+"/") {
 		markIfIsolated(s.cfg.Connected(), c.Header())
 		leaderhint.Write(c.Header(), s.cfg.Leader())
 		leaderhint.WriteHome(c.Header(), s.cfg.LeadingStore())
@@ -218,10 +227,16 @@ func (s *Server) serveProcedure(m *Method, w http.ResponseWriter, r *http.Reques
 // refuse writes an error in the request's protocol, without reading the request.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	apiErr, _ := apierror.From(err)
-	writer := connect.NewErrorWriter()
+	writer := connecthttp.NewErrorWriter()
 	if !writer.IsSupported(r) || strings.HasPrefix(r.URL.Path, "/v1/") {
 		s.rest.fail(w, apierror.HTTPStatus[apiErr.Code()], apiErr)
 		return
+	}
+	if name, value := apierror.Header(apiErr); name != "" {
+		if kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), "+"); kind == "application/grpc" {
+			name = http.TrailerPrefix + name
+		}
+		w.Header().Set(name, value)
 	}
 	if writeErr := writer.Write(w, r, apiErr); writeErr != nil {
 		s.cfg.Logger.Debug("failed to write the error response", slog.String("path", r.URL.Path), slog.Any("error", writeErr))

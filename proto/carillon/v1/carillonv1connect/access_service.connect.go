@@ -5,327 +5,366 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// AccessServiceName is the fully-qualified name of the AccessService service.
 	AccessServiceName = "carillon.v1.AccessService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// AccessServiceWhoAmIProcedure is the fully-qualified name of the AccessService's WhoAmI RPC.
+	// AccessServiceWhoAmIProcedure is the procedure name of the AccessService's WhoAmI RPC.
 	AccessServiceWhoAmIProcedure = "/carillon.v1.AccessService/WhoAmI"
-	// AccessServiceSetAuthModeProcedure is the fully-qualified name of the AccessService's SetAuthMode
-	// RPC.
+	// AccessServiceSetAuthModeProcedure is the procedure name of the AccessService's SetAuthMode RPC.
 	AccessServiceSetAuthModeProcedure = "/carillon.v1.AccessService/SetAuthMode"
-	// AccessServiceCreateTokenProcedure is the fully-qualified name of the AccessService's CreateToken
-	// RPC.
+	// AccessServiceCreateTokenProcedure is the procedure name of the AccessService's CreateToken RPC.
 	AccessServiceCreateTokenProcedure = "/carillon.v1.AccessService/CreateToken"
-	// AccessServiceListTokensProcedure is the fully-qualified name of the AccessService's ListTokens
-	// RPC.
+	// AccessServiceListTokensProcedure is the procedure name of the AccessService's ListTokens RPC.
 	AccessServiceListTokensProcedure = "/carillon.v1.AccessService/ListTokens"
-	// AccessServiceRevokeTokenProcedure is the fully-qualified name of the AccessService's RevokeToken
-	// RPC.
+	// AccessServiceRevokeTokenProcedure is the procedure name of the AccessService's RevokeToken RPC.
 	AccessServiceRevokeTokenProcedure = "/carillon.v1.AccessService/RevokeToken"
-	// AccessServicePutBindingProcedure is the fully-qualified name of the AccessService's PutBinding
-	// RPC.
+	// AccessServicePutBindingProcedure is the procedure name of the AccessService's PutBinding RPC.
 	AccessServicePutBindingProcedure = "/carillon.v1.AccessService/PutBinding"
-	// AccessServiceListBindingsProcedure is the fully-qualified name of the AccessService's
-	// ListBindings RPC.
+	// AccessServiceListBindingsProcedure is the procedure name of the AccessService's ListBindings RPC.
 	AccessServiceListBindingsProcedure = "/carillon.v1.AccessService/ListBindings"
-	// AccessServiceDeleteBindingProcedure is the fully-qualified name of the AccessService's
-	// DeleteBinding RPC.
+	// AccessServiceDeleteBindingProcedure is the procedure name of the AccessService's DeleteBinding
+	// RPC.
 	AccessServiceDeleteBindingProcedure = "/carillon.v1.AccessService/DeleteBinding"
+)
+
+var (
+	accessServiceWhoAmISpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("WhoAmI"),
+			Procedure:  AccessServiceWhoAmIProcedure,
+		}
+	})
+	accessServiceSetAuthModeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("SetAuthMode"),
+			Procedure:  AccessServiceSetAuthModeProcedure,
+		}
+	})
+	accessServiceCreateTokenSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("CreateToken"),
+			Procedure:  AccessServiceCreateTokenProcedure,
+		}
+	})
+	accessServiceListTokensSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("ListTokens"),
+			Procedure:  AccessServiceListTokensProcedure,
+		}
+	})
+	accessServiceRevokeTokenSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("RevokeToken"),
+			Procedure:  AccessServiceRevokeTokenProcedure,
+		}
+	})
+	accessServicePutBindingSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("PutBinding"),
+			Procedure:  AccessServicePutBindingProcedure,
+		}
+	})
+	accessServiceListBindingsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("ListBindings"),
+			Procedure:  AccessServiceListBindingsProcedure,
+		}
+	})
+	accessServiceDeleteBindingSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods().ByName("DeleteBinding"),
+			Procedure:  AccessServiceDeleteBindingProcedure,
+		}
+	})
 )
 
 // AccessServiceClient is a client for the carillon.v1.AccessService service.
 type AccessServiceClient interface {
 	// WhoAmI returns the caller's identity and grants. Any authenticated caller may use it.
-	WhoAmI(context.Context, *connect.Request[v1.WhoAmIRequest]) (*connect.Response[v1.WhoAmIResponse], error)
+	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 	// SetAuthMode changes the cluster's mode. Only a caller with valid admin credentials can select enforce, so that the
 	// change cannot lock everyone out.
-	SetAuthMode(context.Context, *connect.Request[v1.SetAuthModeRequest]) (*connect.Response[v1.SetAuthModeResponse], error)
+	SetAuthMode(context.Context, *v1.SetAuthModeRequest) (*v1.SetAuthModeResponse, error)
 	// CreateToken creates an API token. The server stores only the hash of its secret. It fails with already_exists if
 	// the name is taken, unless the request repeats the same secret and grants.
-	CreateToken(context.Context, *connect.Request[v1.CreateTokenRequest]) (*connect.Response[v1.CreateTokenResponse], error)
+	CreateToken(context.Context, *v1.CreateTokenRequest) (*v1.CreateTokenResponse, error)
 	// ListTokens reads the tokens in pages, ordered by name. It includes expired tokens.
-	ListTokens(context.Context, *connect.Request[v1.ListTokensRequest]) (*connect.Response[v1.ListTokensResponse], error)
+	ListTokens(context.Context, *v1.ListTokensRequest) (*v1.ListTokensResponse, error)
 	// RevokeToken deletes a token. It fails with not_found.
-	RevokeToken(context.Context, *connect.Request[v1.RevokeTokenRequest]) (*connect.Response[v1.RevokeTokenResponse], error)
+	RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error)
 	// PutBinding creates or replaces a binding.
-	PutBinding(context.Context, *connect.Request[v1.PutBindingRequest]) (*connect.Response[v1.PutBindingResponse], error)
+	PutBinding(context.Context, *v1.PutBindingRequest) (*v1.PutBindingResponse, error)
 	// ListBindings reads the bindings in pages, ordered by name.
-	ListBindings(context.Context, *connect.Request[v1.ListBindingsRequest]) (*connect.Response[v1.ListBindingsResponse], error)
+	ListBindings(context.Context, *v1.ListBindingsRequest) (*v1.ListBindingsResponse, error)
 	// DeleteBinding deletes a binding. It fails with not_found.
-	DeleteBinding(context.Context, *connect.Request[v1.DeleteBindingRequest]) (*connect.Response[v1.DeleteBindingResponse], error)
+	DeleteBinding(context.Context, *v1.DeleteBindingRequest) (*v1.DeleteBindingResponse, error)
 }
 
-// NewAccessServiceClient constructs a client for the carillon.v1.AccessService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewAccessServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) AccessServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	accessServiceMethods := v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods()
-	return &accessServiceClient{
-		whoAmI: connect.NewClient[v1.WhoAmIRequest, v1.WhoAmIResponse](
-			httpClient,
-			baseURL+AccessServiceWhoAmIProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("WhoAmI")),
-			connect.WithClientOptions(opts...),
-		),
-		setAuthMode: connect.NewClient[v1.SetAuthModeRequest, v1.SetAuthModeResponse](
-			httpClient,
-			baseURL+AccessServiceSetAuthModeProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("SetAuthMode")),
-			connect.WithClientOptions(opts...),
-		),
-		createToken: connect.NewClient[v1.CreateTokenRequest, v1.CreateTokenResponse](
-			httpClient,
-			baseURL+AccessServiceCreateTokenProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("CreateToken")),
-			connect.WithClientOptions(opts...),
-		),
-		listTokens: connect.NewClient[v1.ListTokensRequest, v1.ListTokensResponse](
-			httpClient,
-			baseURL+AccessServiceListTokensProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("ListTokens")),
-			connect.WithClientOptions(opts...),
-		),
-		revokeToken: connect.NewClient[v1.RevokeTokenRequest, v1.RevokeTokenResponse](
-			httpClient,
-			baseURL+AccessServiceRevokeTokenProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("RevokeToken")),
-			connect.WithClientOptions(opts...),
-		),
-		putBinding: connect.NewClient[v1.PutBindingRequest, v1.PutBindingResponse](
-			httpClient,
-			baseURL+AccessServicePutBindingProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("PutBinding")),
-			connect.WithClientOptions(opts...),
-		),
-		listBindings: connect.NewClient[v1.ListBindingsRequest, v1.ListBindingsResponse](
-			httpClient,
-			baseURL+AccessServiceListBindingsProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("ListBindings")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteBinding: connect.NewClient[v1.DeleteBindingRequest, v1.DeleteBindingResponse](
-			httpClient,
-			baseURL+AccessServiceDeleteBindingProcedure,
-			connect.WithSchema(accessServiceMethods.ByName("DeleteBinding")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// accessServiceClient implements AccessServiceClient.
-type accessServiceClient struct {
-	whoAmI        *connect.Client[v1.WhoAmIRequest, v1.WhoAmIResponse]
-	setAuthMode   *connect.Client[v1.SetAuthModeRequest, v1.SetAuthModeResponse]
-	createToken   *connect.Client[v1.CreateTokenRequest, v1.CreateTokenResponse]
-	listTokens    *connect.Client[v1.ListTokensRequest, v1.ListTokensResponse]
-	revokeToken   *connect.Client[v1.RevokeTokenRequest, v1.RevokeTokenResponse]
-	putBinding    *connect.Client[v1.PutBindingRequest, v1.PutBindingResponse]
-	listBindings  *connect.Client[v1.ListBindingsRequest, v1.ListBindingsResponse]
-	deleteBinding *connect.Client[v1.DeleteBindingRequest, v1.DeleteBindingResponse]
-}
-
-// WhoAmI calls carillon.v1.AccessService.WhoAmI.
-func (c *accessServiceClient) WhoAmI(ctx context.Context, req *connect.Request[v1.WhoAmIRequest]) (*connect.Response[v1.WhoAmIResponse], error) {
-	return c.whoAmI.CallUnary(ctx, req)
-}
-
-// SetAuthMode calls carillon.v1.AccessService.SetAuthMode.
-func (c *accessServiceClient) SetAuthMode(ctx context.Context, req *connect.Request[v1.SetAuthModeRequest]) (*connect.Response[v1.SetAuthModeResponse], error) {
-	return c.setAuthMode.CallUnary(ctx, req)
-}
-
-// CreateToken calls carillon.v1.AccessService.CreateToken.
-func (c *accessServiceClient) CreateToken(ctx context.Context, req *connect.Request[v1.CreateTokenRequest]) (*connect.Response[v1.CreateTokenResponse], error) {
-	return c.createToken.CallUnary(ctx, req)
-}
-
-// ListTokens calls carillon.v1.AccessService.ListTokens.
-func (c *accessServiceClient) ListTokens(ctx context.Context, req *connect.Request[v1.ListTokensRequest]) (*connect.Response[v1.ListTokensResponse], error) {
-	return c.listTokens.CallUnary(ctx, req)
-}
-
-// RevokeToken calls carillon.v1.AccessService.RevokeToken.
-func (c *accessServiceClient) RevokeToken(ctx context.Context, req *connect.Request[v1.RevokeTokenRequest]) (*connect.Response[v1.RevokeTokenResponse], error) {
-	return c.revokeToken.CallUnary(ctx, req)
-}
-
-// PutBinding calls carillon.v1.AccessService.PutBinding.
-func (c *accessServiceClient) PutBinding(ctx context.Context, req *connect.Request[v1.PutBindingRequest]) (*connect.Response[v1.PutBindingResponse], error) {
-	return c.putBinding.CallUnary(ctx, req)
-}
-
-// ListBindings calls carillon.v1.AccessService.ListBindings.
-func (c *accessServiceClient) ListBindings(ctx context.Context, req *connect.Request[v1.ListBindingsRequest]) (*connect.Response[v1.ListBindingsResponse], error) {
-	return c.listBindings.CallUnary(ctx, req)
-}
-
-// DeleteBinding calls carillon.v1.AccessService.DeleteBinding.
-func (c *accessServiceClient) DeleteBinding(ctx context.Context, req *connect.Request[v1.DeleteBindingRequest]) (*connect.Response[v1.DeleteBindingResponse], error) {
-	return c.deleteBinding.CallUnary(ctx, req)
+// NewAccessServiceClient constructs a client for the carillon.v1.AccessService service. Multiple
+// service clients may share a single connect.Client.
+func NewAccessServiceClient(client *connect.Client) AccessServiceClient {
+	return &accessServiceClient{client: client}
 }
 
 // AccessServiceHandler is an implementation of the carillon.v1.AccessService service.
 type AccessServiceHandler interface {
 	// WhoAmI returns the caller's identity and grants. Any authenticated caller may use it.
-	WhoAmI(context.Context, *connect.Request[v1.WhoAmIRequest]) (*connect.Response[v1.WhoAmIResponse], error)
+	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
 	// SetAuthMode changes the cluster's mode. Only a caller with valid admin credentials can select enforce, so that the
 	// change cannot lock everyone out.
-	SetAuthMode(context.Context, *connect.Request[v1.SetAuthModeRequest]) (*connect.Response[v1.SetAuthModeResponse], error)
+	SetAuthMode(context.Context, *v1.SetAuthModeRequest) (*v1.SetAuthModeResponse, error)
 	// CreateToken creates an API token. The server stores only the hash of its secret. It fails with already_exists if
 	// the name is taken, unless the request repeats the same secret and grants.
-	CreateToken(context.Context, *connect.Request[v1.CreateTokenRequest]) (*connect.Response[v1.CreateTokenResponse], error)
+	CreateToken(context.Context, *v1.CreateTokenRequest) (*v1.CreateTokenResponse, error)
 	// ListTokens reads the tokens in pages, ordered by name. It includes expired tokens.
-	ListTokens(context.Context, *connect.Request[v1.ListTokensRequest]) (*connect.Response[v1.ListTokensResponse], error)
+	ListTokens(context.Context, *v1.ListTokensRequest) (*v1.ListTokensResponse, error)
 	// RevokeToken deletes a token. It fails with not_found.
-	RevokeToken(context.Context, *connect.Request[v1.RevokeTokenRequest]) (*connect.Response[v1.RevokeTokenResponse], error)
+	RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error)
 	// PutBinding creates or replaces a binding.
-	PutBinding(context.Context, *connect.Request[v1.PutBindingRequest]) (*connect.Response[v1.PutBindingResponse], error)
+	PutBinding(context.Context, *v1.PutBindingRequest) (*v1.PutBindingResponse, error)
 	// ListBindings reads the bindings in pages, ordered by name.
-	ListBindings(context.Context, *connect.Request[v1.ListBindingsRequest]) (*connect.Response[v1.ListBindingsResponse], error)
+	ListBindings(context.Context, *v1.ListBindingsRequest) (*v1.ListBindingsResponse, error)
 	// DeleteBinding deletes a binding. It fails with not_found.
-	DeleteBinding(context.Context, *connect.Request[v1.DeleteBindingRequest]) (*connect.Response[v1.DeleteBindingResponse], error)
+	DeleteBinding(context.Context, *v1.DeleteBindingRequest) (*v1.DeleteBindingResponse, error)
 }
 
-// NewAccessServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewAccessServiceHandler(svc AccessServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	accessServiceMethods := v1.File_carillon_v1_access_service_proto.Services().ByName("AccessService").Methods()
-	accessServiceWhoAmIHandler := connect.NewUnaryHandler(
-		AccessServiceWhoAmIProcedure,
-		svc.WhoAmI,
-		connect.WithSchema(accessServiceMethods.ByName("WhoAmI")),
-		connect.WithHandlerOptions(opts...),
+// RegisterAccessServiceHandler registers svc as the carillon.v1.AccessService implementation on
+// server.
+func RegisterAccessServiceHandler(server *connect.Server, svc AccessServiceHandler) {
+	adapter := accessServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: accessServiceWhoAmISpec(), Handler: adapter.whoAmI},
+		connect.Method{Spec: accessServiceSetAuthModeSpec(), Handler: adapter.setAuthMode},
+		connect.Method{Spec: accessServiceCreateTokenSpec(), Handler: adapter.createToken},
+		connect.Method{Spec: accessServiceListTokensSpec(), Handler: adapter.listTokens},
+		connect.Method{Spec: accessServiceRevokeTokenSpec(), Handler: adapter.revokeToken},
+		connect.Method{Spec: accessServicePutBindingSpec(), Handler: adapter.putBinding},
+		connect.Method{Spec: accessServiceListBindingsSpec(), Handler: adapter.listBindings},
+		connect.Method{Spec: accessServiceDeleteBindingSpec(), Handler: adapter.deleteBinding},
 	)
-	accessServiceSetAuthModeHandler := connect.NewUnaryHandler(
-		AccessServiceSetAuthModeProcedure,
-		svc.SetAuthMode,
-		connect.WithSchema(accessServiceMethods.ByName("SetAuthMode")),
-		connect.WithHandlerOptions(opts...),
-	)
-	accessServiceCreateTokenHandler := connect.NewUnaryHandler(
-		AccessServiceCreateTokenProcedure,
-		svc.CreateToken,
-		connect.WithSchema(accessServiceMethods.ByName("CreateToken")),
-		connect.WithHandlerOptions(opts...),
-	)
-	accessServiceListTokensHandler := connect.NewUnaryHandler(
-		AccessServiceListTokensProcedure,
-		svc.ListTokens,
-		connect.WithSchema(accessServiceMethods.ByName("ListTokens")),
-		connect.WithHandlerOptions(opts...),
-	)
-	accessServiceRevokeTokenHandler := connect.NewUnaryHandler(
-		AccessServiceRevokeTokenProcedure,
-		svc.RevokeToken,
-		connect.WithSchema(accessServiceMethods.ByName("RevokeToken")),
-		connect.WithHandlerOptions(opts...),
-	)
-	accessServicePutBindingHandler := connect.NewUnaryHandler(
-		AccessServicePutBindingProcedure,
-		svc.PutBinding,
-		connect.WithSchema(accessServiceMethods.ByName("PutBinding")),
-		connect.WithHandlerOptions(opts...),
-	)
-	accessServiceListBindingsHandler := connect.NewUnaryHandler(
-		AccessServiceListBindingsProcedure,
-		svc.ListBindings,
-		connect.WithSchema(accessServiceMethods.ByName("ListBindings")),
-		connect.WithHandlerOptions(opts...),
-	)
-	accessServiceDeleteBindingHandler := connect.NewUnaryHandler(
-		AccessServiceDeleteBindingProcedure,
-		svc.DeleteBinding,
-		connect.WithSchema(accessServiceMethods.ByName("DeleteBinding")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.AccessService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case AccessServiceWhoAmIProcedure:
-			accessServiceWhoAmIHandler.ServeHTTP(w, r)
-		case AccessServiceSetAuthModeProcedure:
-			accessServiceSetAuthModeHandler.ServeHTTP(w, r)
-		case AccessServiceCreateTokenProcedure:
-			accessServiceCreateTokenHandler.ServeHTTP(w, r)
-		case AccessServiceListTokensProcedure:
-			accessServiceListTokensHandler.ServeHTTP(w, r)
-		case AccessServiceRevokeTokenProcedure:
-			accessServiceRevokeTokenHandler.ServeHTTP(w, r)
-		case AccessServicePutBindingProcedure:
-			accessServicePutBindingHandler.ServeHTTP(w, r)
-		case AccessServiceListBindingsProcedure:
-			accessServiceListBindingsHandler.ServeHTTP(w, r)
-		case AccessServiceDeleteBindingProcedure:
-			accessServiceDeleteBindingHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedAccessServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedAccessServiceHandler struct{}
 
-func (UnimplementedAccessServiceHandler) WhoAmI(context.Context, *connect.Request[v1.WhoAmIRequest]) (*connect.Response[v1.WhoAmIResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.WhoAmI is not implemented"))
+func (UnimplementedAccessServiceHandler) WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.WhoAmI is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) SetAuthMode(context.Context, *connect.Request[v1.SetAuthModeRequest]) (*connect.Response[v1.SetAuthModeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.SetAuthMode is not implemented"))
+func (UnimplementedAccessServiceHandler) SetAuthMode(context.Context, *v1.SetAuthModeRequest) (*v1.SetAuthModeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.SetAuthMode is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) CreateToken(context.Context, *connect.Request[v1.CreateTokenRequest]) (*connect.Response[v1.CreateTokenResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.CreateToken is not implemented"))
+func (UnimplementedAccessServiceHandler) CreateToken(context.Context, *v1.CreateTokenRequest) (*v1.CreateTokenResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.CreateToken is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) ListTokens(context.Context, *connect.Request[v1.ListTokensRequest]) (*connect.Response[v1.ListTokensResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.ListTokens is not implemented"))
+func (UnimplementedAccessServiceHandler) ListTokens(context.Context, *v1.ListTokensRequest) (*v1.ListTokensResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.ListTokens is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) RevokeToken(context.Context, *connect.Request[v1.RevokeTokenRequest]) (*connect.Response[v1.RevokeTokenResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.RevokeToken is not implemented"))
+func (UnimplementedAccessServiceHandler) RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.RevokeToken is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) PutBinding(context.Context, *connect.Request[v1.PutBindingRequest]) (*connect.Response[v1.PutBindingResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.PutBinding is not implemented"))
+func (UnimplementedAccessServiceHandler) PutBinding(context.Context, *v1.PutBindingRequest) (*v1.PutBindingResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.PutBinding is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) ListBindings(context.Context, *connect.Request[v1.ListBindingsRequest]) (*connect.Response[v1.ListBindingsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.ListBindings is not implemented"))
+func (UnimplementedAccessServiceHandler) ListBindings(context.Context, *v1.ListBindingsRequest) (*v1.ListBindingsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.ListBindings is not implemented")
 }
 
-func (UnimplementedAccessServiceHandler) DeleteBinding(context.Context, *connect.Request[v1.DeleteBindingRequest]) (*connect.Response[v1.DeleteBindingResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.AccessService.DeleteBinding is not implemented"))
+func (UnimplementedAccessServiceHandler) DeleteBinding(context.Context, *v1.DeleteBindingRequest) (*v1.DeleteBindingResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.AccessService.DeleteBinding is not implemented")
+}
+
+type accessServiceClient struct {
+	client *connect.Client
+}
+
+func (c *accessServiceClient) WhoAmI(ctx context.Context, req *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
+	var res v1.WhoAmIResponse
+	if err := c.client.CallUnary(ctx, accessServiceWhoAmISpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) SetAuthMode(ctx context.Context, req *v1.SetAuthModeRequest) (*v1.SetAuthModeResponse, error) {
+	var res v1.SetAuthModeResponse
+	if err := c.client.CallUnary(ctx, accessServiceSetAuthModeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) CreateToken(ctx context.Context, req *v1.CreateTokenRequest) (*v1.CreateTokenResponse, error) {
+	var res v1.CreateTokenResponse
+	if err := c.client.CallUnary(ctx, accessServiceCreateTokenSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) ListTokens(ctx context.Context, req *v1.ListTokensRequest) (*v1.ListTokensResponse, error) {
+	var res v1.ListTokensResponse
+	if err := c.client.CallUnary(ctx, accessServiceListTokensSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) RevokeToken(ctx context.Context, req *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error) {
+	var res v1.RevokeTokenResponse
+	if err := c.client.CallUnary(ctx, accessServiceRevokeTokenSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) PutBinding(ctx context.Context, req *v1.PutBindingRequest) (*v1.PutBindingResponse, error) {
+	var res v1.PutBindingResponse
+	if err := c.client.CallUnary(ctx, accessServicePutBindingSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) ListBindings(ctx context.Context, req *v1.ListBindingsRequest) (*v1.ListBindingsResponse, error) {
+	var res v1.ListBindingsResponse
+	if err := c.client.CallUnary(ctx, accessServiceListBindingsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *accessServiceClient) DeleteBinding(ctx context.Context, req *v1.DeleteBindingRequest) (*v1.DeleteBindingResponse, error) {
+	var res v1.DeleteBindingResponse
+	if err := c.client.CallUnary(ctx, accessServiceDeleteBindingSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type accessServiceHandler struct{ svc AccessServiceHandler }
+
+func (h accessServiceHandler) whoAmI(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.WhoAmIRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.WhoAmI(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) setAuthMode(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SetAuthModeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetAuthMode(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) createToken(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreateTokenRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateToken(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) listTokens(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListTokensRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListTokens(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) revokeToken(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RevokeTokenRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RevokeToken(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) putBinding(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PutBindingRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PutBinding(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) listBindings(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListBindingsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListBindings(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h accessServiceHandler) deleteBinding(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteBindingRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteBinding(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,60 +5,116 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ActivityServiceName is the fully-qualified name of the ActivityService service.
 	ActivityServiceName = "carillon.v1.ActivityService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ActivityServiceWaitJobProcedure is the fully-qualified name of the ActivityService's WaitJob RPC.
+	// ActivityServiceWaitJobProcedure is the procedure name of the ActivityService's WaitJob RPC.
 	ActivityServiceWaitJobProcedure = "/carillon.v1.ActivityService/WaitJob"
-	// ActivityServiceExplainJobProcedure is the fully-qualified name of the ActivityService's
-	// ExplainJob RPC.
+	// ActivityServiceExplainJobProcedure is the procedure name of the ActivityService's ExplainJob RPC.
 	ActivityServiceExplainJobProcedure = "/carillon.v1.ActivityService/ExplainJob"
-	// ActivityServiceListWorkersProcedure is the fully-qualified name of the ActivityService's
-	// ListWorkers RPC.
+	// ActivityServiceListWorkersProcedure is the procedure name of the ActivityService's ListWorkers
+	// RPC.
 	ActivityServiceListWorkersProcedure = "/carillon.v1.ActivityService/ListWorkers"
-	// ActivityServiceListUpcomingRunsProcedure is the fully-qualified name of the ActivityService's
+	// ActivityServiceListUpcomingRunsProcedure is the procedure name of the ActivityService's
 	// ListUpcomingRuns RPC.
 	ActivityServiceListUpcomingRunsProcedure = "/carillon.v1.ActivityService/ListUpcomingRuns"
-	// ActivityServiceGetUpcomingLoadProcedure is the fully-qualified name of the ActivityService's
+	// ActivityServiceGetUpcomingLoadProcedure is the procedure name of the ActivityService's
 	// GetUpcomingLoad RPC.
 	ActivityServiceGetUpcomingLoadProcedure = "/carillon.v1.ActivityService/GetUpcomingLoad"
-	// ActivityServiceListFailuresProcedure is the fully-qualified name of the ActivityService's
-	// ListFailures RPC.
+	// ActivityServiceListFailuresProcedure is the procedure name of the ActivityService's ListFailures
+	// RPC.
 	ActivityServiceListFailuresProcedure = "/carillon.v1.ActivityService/ListFailures"
-	// ActivityServiceListTaskFiguresProcedure is the fully-qualified name of the ActivityService's
+	// ActivityServiceListTaskFiguresProcedure is the procedure name of the ActivityService's
 	// ListTaskFigures RPC.
 	ActivityServiceListTaskFiguresProcedure = "/carillon.v1.ActivityService/ListTaskFigures"
-	// ActivityServiceGetTaskFiguresProcedure is the fully-qualified name of the ActivityService's
+	// ActivityServiceGetTaskFiguresProcedure is the procedure name of the ActivityService's
 	// GetTaskFigures RPC.
 	ActivityServiceGetTaskFiguresProcedure = "/carillon.v1.ActivityService/GetTaskFigures"
-	// ActivityServiceGetThroughputProcedure is the fully-qualified name of the ActivityService's
+	// ActivityServiceGetThroughputProcedure is the procedure name of the ActivityService's
 	// GetThroughput RPC.
 	ActivityServiceGetThroughputProcedure = "/carillon.v1.ActivityService/GetThroughput"
+)
+
+var (
+	activityServiceWaitJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("WaitJob"),
+			Procedure:  ActivityServiceWaitJobProcedure,
+		}
+	})
+	activityServiceExplainJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("ExplainJob"),
+			Procedure:  ActivityServiceExplainJobProcedure,
+		}
+	})
+	activityServiceListWorkersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("ListWorkers"),
+			Procedure:  ActivityServiceListWorkersProcedure,
+		}
+	})
+	activityServiceListUpcomingRunsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("ListUpcomingRuns"),
+			Procedure:  ActivityServiceListUpcomingRunsProcedure,
+		}
+	})
+	activityServiceGetUpcomingLoadSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("GetUpcomingLoad"),
+			Procedure:  ActivityServiceGetUpcomingLoadProcedure,
+		}
+	})
+	activityServiceListFailuresSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("ListFailures"),
+			Procedure:  ActivityServiceListFailuresProcedure,
+		}
+	})
+	activityServiceListTaskFiguresSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("ListTaskFigures"),
+			Procedure:  ActivityServiceListTaskFiguresProcedure,
+		}
+	})
+	activityServiceGetTaskFiguresSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("GetTaskFigures"),
+			Procedure:  ActivityServiceGetTaskFiguresProcedure,
+		}
+	})
+	activityServiceGetThroughputSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods().ByName("GetThroughput"),
+			Procedure:  ActivityServiceGetThroughputProcedure,
+		}
+	})
 )
 
 // ActivityServiceClient is a client for the carillon.v1.ActivityService service.
@@ -68,164 +124,44 @@ type ActivityServiceClient interface {
 	// `wait` for one of its executions. For example, in REST:
 	//
 	//   GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
-	WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error)
+	WaitJob(context.Context, *v1.WaitJobRequest) (*v1.WaitJobResponse, error)
 	// ExplainJob says why a job is waiting or did not run, and which command changes that. It fails with not_found, except for a job
 	// that was deleted in the last 24 h. A shard without a leader is an explanation, not an error. For example, in REST:
 	//
 	//   GET /v1/jobs/report/explain
-	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
+	ExplainJob(context.Context, *v1.ExplainJobRequest) (*v1.ExplainJobResponse, error)
 	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name. It has only the
 	// queues that ListQueues would show to the caller, and their workers.
-	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
+	ListWorkers(context.Context, *v1.ListWorkersRequest) (*v1.ListWorkersResponse, error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
-	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
+	ListUpcomingRuns(context.Context, *v1.ListUpcomingRunsRequest) (*v1.ListUpcomingRunsResponse, error)
 	// GetUpcomingLoad counts a tenant's runs that will fall due, per interval, including every occurrence of its recurring jobs.
 	// A call does bounded work. For a large tenant it returns an estimate, which improves each time that the same request is
 	// sent to the same node. For example, in REST:
 	//
 	//   GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
-	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
+	GetUpcomingLoad(context.Context, *v1.GetUpcomingLoadRequest) (*v1.GetUpcomingLoadResponse, error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
-	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
+	ListFailures(context.Context, *v1.ListFailuresRequest) (*v1.ListFailuresResponse, error)
 	// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task, starting with the tasks that have a
 	// problem. For example, in REST:
 	//
 	//   GET /v1/task-figures?window=86400s
-	ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error)
+	ListTaskFigures(context.Context, *v1.ListTaskFiguresRequest) (*v1.ListTaskFiguresResponse, error)
 	// GetTaskFigures returns the figures of one task, with a time series and its slowest runs. For example, in REST:
 	//
 	//   GET /v1/task-figures/detail?task=mail.send
-	GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error)
+	GetTaskFigures(context.Context, *v1.GetTaskFiguresRequest) (*v1.GetTaskFiguresResponse, error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
 	//
 	//   GET /v1/throughput?queue=email&window=3600s
-	GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error)
+	GetThroughput(context.Context, *v1.GetThroughputRequest) (*v1.GetThroughputResponse, error)
 }
 
-// NewActivityServiceClient constructs a client for the carillon.v1.ActivityService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewActivityServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ActivityServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	activityServiceMethods := v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods()
-	return &activityServiceClient{
-		waitJob: connect.NewClient[v1.WaitJobRequest, v1.WaitJobResponse](
-			httpClient,
-			baseURL+ActivityServiceWaitJobProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("WaitJob")),
-			connect.WithClientOptions(opts...),
-		),
-		explainJob: connect.NewClient[v1.ExplainJobRequest, v1.ExplainJobResponse](
-			httpClient,
-			baseURL+ActivityServiceExplainJobProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("ExplainJob")),
-			connect.WithClientOptions(opts...),
-		),
-		listWorkers: connect.NewClient[v1.ListWorkersRequest, v1.ListWorkersResponse](
-			httpClient,
-			baseURL+ActivityServiceListWorkersProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("ListWorkers")),
-			connect.WithClientOptions(opts...),
-		),
-		listUpcomingRuns: connect.NewClient[v1.ListUpcomingRunsRequest, v1.ListUpcomingRunsResponse](
-			httpClient,
-			baseURL+ActivityServiceListUpcomingRunsProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("ListUpcomingRuns")),
-			connect.WithClientOptions(opts...),
-		),
-		getUpcomingLoad: connect.NewClient[v1.GetUpcomingLoadRequest, v1.GetUpcomingLoadResponse](
-			httpClient,
-			baseURL+ActivityServiceGetUpcomingLoadProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("GetUpcomingLoad")),
-			connect.WithClientOptions(opts...),
-		),
-		listFailures: connect.NewClient[v1.ListFailuresRequest, v1.ListFailuresResponse](
-			httpClient,
-			baseURL+ActivityServiceListFailuresProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("ListFailures")),
-			connect.WithClientOptions(opts...),
-		),
-		listTaskFigures: connect.NewClient[v1.ListTaskFiguresRequest, v1.ListTaskFiguresResponse](
-			httpClient,
-			baseURL+ActivityServiceListTaskFiguresProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("ListTaskFigures")),
-			connect.WithClientOptions(opts...),
-		),
-		getTaskFigures: connect.NewClient[v1.GetTaskFiguresRequest, v1.GetTaskFiguresResponse](
-			httpClient,
-			baseURL+ActivityServiceGetTaskFiguresProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("GetTaskFigures")),
-			connect.WithClientOptions(opts...),
-		),
-		getThroughput: connect.NewClient[v1.GetThroughputRequest, v1.GetThroughputResponse](
-			httpClient,
-			baseURL+ActivityServiceGetThroughputProcedure,
-			connect.WithSchema(activityServiceMethods.ByName("GetThroughput")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// activityServiceClient implements ActivityServiceClient.
-type activityServiceClient struct {
-	waitJob          *connect.Client[v1.WaitJobRequest, v1.WaitJobResponse]
-	explainJob       *connect.Client[v1.ExplainJobRequest, v1.ExplainJobResponse]
-	listWorkers      *connect.Client[v1.ListWorkersRequest, v1.ListWorkersResponse]
-	listUpcomingRuns *connect.Client[v1.ListUpcomingRunsRequest, v1.ListUpcomingRunsResponse]
-	getUpcomingLoad  *connect.Client[v1.GetUpcomingLoadRequest, v1.GetUpcomingLoadResponse]
-	listFailures     *connect.Client[v1.ListFailuresRequest, v1.ListFailuresResponse]
-	listTaskFigures  *connect.Client[v1.ListTaskFiguresRequest, v1.ListTaskFiguresResponse]
-	getTaskFigures   *connect.Client[v1.GetTaskFiguresRequest, v1.GetTaskFiguresResponse]
-	getThroughput    *connect.Client[v1.GetThroughputRequest, v1.GetThroughputResponse]
-}
-
-// WaitJob calls carillon.v1.ActivityService.WaitJob.
-func (c *activityServiceClient) WaitJob(ctx context.Context, req *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error) {
-	return c.waitJob.CallUnary(ctx, req)
-}
-
-// ExplainJob calls carillon.v1.ActivityService.ExplainJob.
-func (c *activityServiceClient) ExplainJob(ctx context.Context, req *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error) {
-	return c.explainJob.CallUnary(ctx, req)
-}
-
-// ListWorkers calls carillon.v1.ActivityService.ListWorkers.
-func (c *activityServiceClient) ListWorkers(ctx context.Context, req *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error) {
-	return c.listWorkers.CallUnary(ctx, req)
-}
-
-// ListUpcomingRuns calls carillon.v1.ActivityService.ListUpcomingRuns.
-func (c *activityServiceClient) ListUpcomingRuns(ctx context.Context, req *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error) {
-	return c.listUpcomingRuns.CallUnary(ctx, req)
-}
-
-// GetUpcomingLoad calls carillon.v1.ActivityService.GetUpcomingLoad.
-func (c *activityServiceClient) GetUpcomingLoad(ctx context.Context, req *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error) {
-	return c.getUpcomingLoad.CallUnary(ctx, req)
-}
-
-// ListFailures calls carillon.v1.ActivityService.ListFailures.
-func (c *activityServiceClient) ListFailures(ctx context.Context, req *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error) {
-	return c.listFailures.CallUnary(ctx, req)
-}
-
-// ListTaskFigures calls carillon.v1.ActivityService.ListTaskFigures.
-func (c *activityServiceClient) ListTaskFigures(ctx context.Context, req *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error) {
-	return c.listTaskFigures.CallUnary(ctx, req)
-}
-
-// GetTaskFigures calls carillon.v1.ActivityService.GetTaskFigures.
-func (c *activityServiceClient) GetTaskFigures(ctx context.Context, req *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error) {
-	return c.getTaskFigures.CallUnary(ctx, req)
-}
-
-// GetThroughput calls carillon.v1.ActivityService.GetThroughput.
-func (c *activityServiceClient) GetThroughput(ctx context.Context, req *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error) {
-	return c.getThroughput.CallUnary(ctx, req)
+// NewActivityServiceClient constructs a client for the carillon.v1.ActivityService service.
+// Multiple service clients may share a single connect.Client.
+func NewActivityServiceClient(client *connect.Client) ActivityServiceClient {
+	return &activityServiceClient{client: client}
 }
 
 // ActivityServiceHandler is an implementation of the carillon.v1.ActivityService service.
@@ -235,162 +171,278 @@ type ActivityServiceHandler interface {
 	// `wait` for one of its executions. For example, in REST:
 	//
 	//   GET /v1/jobs/resize-42/wait?wait=30s&payloadFormat=json
-	WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error)
+	WaitJob(context.Context, *v1.WaitJobRequest) (*v1.WaitJobResponse, error)
 	// ExplainJob says why a job is waiting or did not run, and which command changes that. It fails with not_found, except for a job
 	// that was deleted in the last 24 h. A shard without a leader is an explanation, not an error. For example, in REST:
 	//
 	//   GET /v1/jobs/report/explain
-	ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error)
+	ExplainJob(context.Context, *v1.ExplainJobRequest) (*v1.ExplainJobResponse, error)
 	// ListWorkers returns the workers that have recently contacted any node or that hold a lease, ordered by name. It has only the
 	// queues that ListQueues would show to the caller, and their workers.
-	ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error)
+	ListWorkers(context.Context, *v1.ListWorkersRequest) (*v1.ListWorkersResponse, error)
 	// ListUpcomingRuns returns the next run of each of a tenant's jobs, and its pending retries, in time order.
-	ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error)
+	ListUpcomingRuns(context.Context, *v1.ListUpcomingRunsRequest) (*v1.ListUpcomingRunsResponse, error)
 	// GetUpcomingLoad counts a tenant's runs that will fall due, per interval, including every occurrence of its recurring jobs.
 	// A call does bounded work. For a large tenant it returns an estimate, which improves each time that the same request is
 	// sent to the same node. For example, in REST:
 	//
 	//   GET /v1/upcoming/load?horizon=604800s&bucketWidth=3600s
-	GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error)
+	GetUpcomingLoad(context.Context, *v1.GetUpcomingLoadRequest) (*v1.GetUpcomingLoadResponse, error)
 	// ListFailures returns a tenant's recent failed, timed-out and lost attempts, newest first.
-	ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error)
+	ListFailures(context.Context, *v1.ListFailuresRequest) (*v1.ListFailuresResponse, error)
 	// ListTaskFigures returns the recent runs, failures, run times and waiting times of each task, starting with the tasks that have a
 	// problem. For example, in REST:
 	//
 	//   GET /v1/task-figures?window=86400s
-	ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error)
+	ListTaskFigures(context.Context, *v1.ListTaskFiguresRequest) (*v1.ListTaskFiguresResponse, error)
 	// GetTaskFigures returns the figures of one task, with a time series and its slowest runs. For example, in REST:
 	//
 	//   GET /v1/task-figures/detail?task=mail.send
-	GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error)
+	GetTaskFigures(context.Context, *v1.GetTaskFiguresRequest) (*v1.GetTaskFiguresResponse, error)
 	// GetThroughput returns a time series of the cluster's recent throughput, failures, lateness and backlog. For example, in REST:
 	//
 	//   GET /v1/throughput?queue=email&window=3600s
-	GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error)
+	GetThroughput(context.Context, *v1.GetThroughputRequest) (*v1.GetThroughputResponse, error)
 }
 
-// NewActivityServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewActivityServiceHandler(svc ActivityServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	activityServiceMethods := v1.File_carillon_v1_activity_service_proto.Services().ByName("ActivityService").Methods()
-	activityServiceWaitJobHandler := connect.NewUnaryHandler(
-		ActivityServiceWaitJobProcedure,
-		svc.WaitJob,
-		connect.WithSchema(activityServiceMethods.ByName("WaitJob")),
-		connect.WithHandlerOptions(opts...),
+// RegisterActivityServiceHandler registers svc as the carillon.v1.ActivityService implementation on
+// server.
+func RegisterActivityServiceHandler(server *connect.Server, svc ActivityServiceHandler) {
+	adapter := activityServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: activityServiceWaitJobSpec(), Handler: adapter.waitJob},
+		connect.Method{Spec: activityServiceExplainJobSpec(), Handler: adapter.explainJob},
+		connect.Method{Spec: activityServiceListWorkersSpec(), Handler: adapter.listWorkers},
+		connect.Method{Spec: activityServiceListUpcomingRunsSpec(), Handler: adapter.listUpcomingRuns},
+		connect.Method{Spec: activityServiceGetUpcomingLoadSpec(), Handler: adapter.getUpcomingLoad},
+		connect.Method{Spec: activityServiceListFailuresSpec(), Handler: adapter.listFailures},
+		connect.Method{Spec: activityServiceListTaskFiguresSpec(), Handler: adapter.listTaskFigures},
+		connect.Method{Spec: activityServiceGetTaskFiguresSpec(), Handler: adapter.getTaskFigures},
+		connect.Method{Spec: activityServiceGetThroughputSpec(), Handler: adapter.getThroughput},
 	)
-	activityServiceExplainJobHandler := connect.NewUnaryHandler(
-		ActivityServiceExplainJobProcedure,
-		svc.ExplainJob,
-		connect.WithSchema(activityServiceMethods.ByName("ExplainJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceListWorkersHandler := connect.NewUnaryHandler(
-		ActivityServiceListWorkersProcedure,
-		svc.ListWorkers,
-		connect.WithSchema(activityServiceMethods.ByName("ListWorkers")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceListUpcomingRunsHandler := connect.NewUnaryHandler(
-		ActivityServiceListUpcomingRunsProcedure,
-		svc.ListUpcomingRuns,
-		connect.WithSchema(activityServiceMethods.ByName("ListUpcomingRuns")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceGetUpcomingLoadHandler := connect.NewUnaryHandler(
-		ActivityServiceGetUpcomingLoadProcedure,
-		svc.GetUpcomingLoad,
-		connect.WithSchema(activityServiceMethods.ByName("GetUpcomingLoad")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceListFailuresHandler := connect.NewUnaryHandler(
-		ActivityServiceListFailuresProcedure,
-		svc.ListFailures,
-		connect.WithSchema(activityServiceMethods.ByName("ListFailures")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceListTaskFiguresHandler := connect.NewUnaryHandler(
-		ActivityServiceListTaskFiguresProcedure,
-		svc.ListTaskFigures,
-		connect.WithSchema(activityServiceMethods.ByName("ListTaskFigures")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceGetTaskFiguresHandler := connect.NewUnaryHandler(
-		ActivityServiceGetTaskFiguresProcedure,
-		svc.GetTaskFigures,
-		connect.WithSchema(activityServiceMethods.ByName("GetTaskFigures")),
-		connect.WithHandlerOptions(opts...),
-	)
-	activityServiceGetThroughputHandler := connect.NewUnaryHandler(
-		ActivityServiceGetThroughputProcedure,
-		svc.GetThroughput,
-		connect.WithSchema(activityServiceMethods.ByName("GetThroughput")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.ActivityService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ActivityServiceWaitJobProcedure:
-			activityServiceWaitJobHandler.ServeHTTP(w, r)
-		case ActivityServiceExplainJobProcedure:
-			activityServiceExplainJobHandler.ServeHTTP(w, r)
-		case ActivityServiceListWorkersProcedure:
-			activityServiceListWorkersHandler.ServeHTTP(w, r)
-		case ActivityServiceListUpcomingRunsProcedure:
-			activityServiceListUpcomingRunsHandler.ServeHTTP(w, r)
-		case ActivityServiceGetUpcomingLoadProcedure:
-			activityServiceGetUpcomingLoadHandler.ServeHTTP(w, r)
-		case ActivityServiceListFailuresProcedure:
-			activityServiceListFailuresHandler.ServeHTTP(w, r)
-		case ActivityServiceListTaskFiguresProcedure:
-			activityServiceListTaskFiguresHandler.ServeHTTP(w, r)
-		case ActivityServiceGetTaskFiguresProcedure:
-			activityServiceGetTaskFiguresHandler.ServeHTTP(w, r)
-		case ActivityServiceGetThroughputProcedure:
-			activityServiceGetThroughputHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedActivityServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedActivityServiceHandler struct{}
 
-func (UnimplementedActivityServiceHandler) WaitJob(context.Context, *connect.Request[v1.WaitJobRequest]) (*connect.Response[v1.WaitJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.WaitJob is not implemented"))
+func (UnimplementedActivityServiceHandler) WaitJob(context.Context, *v1.WaitJobRequest) (*v1.WaitJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.WaitJob is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) ExplainJob(context.Context, *connect.Request[v1.ExplainJobRequest]) (*connect.Response[v1.ExplainJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ExplainJob is not implemented"))
+func (UnimplementedActivityServiceHandler) ExplainJob(context.Context, *v1.ExplainJobRequest) (*v1.ExplainJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.ExplainJob is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) ListWorkers(context.Context, *connect.Request[v1.ListWorkersRequest]) (*connect.Response[v1.ListWorkersResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListWorkers is not implemented"))
+func (UnimplementedActivityServiceHandler) ListWorkers(context.Context, *v1.ListWorkersRequest) (*v1.ListWorkersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.ListWorkers is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) ListUpcomingRuns(context.Context, *connect.Request[v1.ListUpcomingRunsRequest]) (*connect.Response[v1.ListUpcomingRunsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListUpcomingRuns is not implemented"))
+func (UnimplementedActivityServiceHandler) ListUpcomingRuns(context.Context, *v1.ListUpcomingRunsRequest) (*v1.ListUpcomingRunsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.ListUpcomingRuns is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) GetUpcomingLoad(context.Context, *connect.Request[v1.GetUpcomingLoadRequest]) (*connect.Response[v1.GetUpcomingLoadResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.GetUpcomingLoad is not implemented"))
+func (UnimplementedActivityServiceHandler) GetUpcomingLoad(context.Context, *v1.GetUpcomingLoadRequest) (*v1.GetUpcomingLoadResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.GetUpcomingLoad is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) ListFailures(context.Context, *connect.Request[v1.ListFailuresRequest]) (*connect.Response[v1.ListFailuresResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListFailures is not implemented"))
+func (UnimplementedActivityServiceHandler) ListFailures(context.Context, *v1.ListFailuresRequest) (*v1.ListFailuresResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.ListFailures is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) ListTaskFigures(context.Context, *connect.Request[v1.ListTaskFiguresRequest]) (*connect.Response[v1.ListTaskFiguresResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.ListTaskFigures is not implemented"))
+func (UnimplementedActivityServiceHandler) ListTaskFigures(context.Context, *v1.ListTaskFiguresRequest) (*v1.ListTaskFiguresResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.ListTaskFigures is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) GetTaskFigures(context.Context, *connect.Request[v1.GetTaskFiguresRequest]) (*connect.Response[v1.GetTaskFiguresResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.GetTaskFigures is not implemented"))
+func (UnimplementedActivityServiceHandler) GetTaskFigures(context.Context, *v1.GetTaskFiguresRequest) (*v1.GetTaskFiguresResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.GetTaskFigures is not implemented")
 }
 
-func (UnimplementedActivityServiceHandler) GetThroughput(context.Context, *connect.Request[v1.GetThroughputRequest]) (*connect.Response[v1.GetThroughputResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ActivityService.GetThroughput is not implemented"))
+func (UnimplementedActivityServiceHandler) GetThroughput(context.Context, *v1.GetThroughputRequest) (*v1.GetThroughputResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ActivityService.GetThroughput is not implemented")
+}
+
+type activityServiceClient struct {
+	client *connect.Client
+}
+
+func (c *activityServiceClient) WaitJob(ctx context.Context, req *v1.WaitJobRequest) (*v1.WaitJobResponse, error) {
+	var res v1.WaitJobResponse
+	if err := c.client.CallUnary(ctx, activityServiceWaitJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) ExplainJob(ctx context.Context, req *v1.ExplainJobRequest) (*v1.ExplainJobResponse, error) {
+	var res v1.ExplainJobResponse
+	if err := c.client.CallUnary(ctx, activityServiceExplainJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) ListWorkers(ctx context.Context, req *v1.ListWorkersRequest) (*v1.ListWorkersResponse, error) {
+	var res v1.ListWorkersResponse
+	if err := c.client.CallUnary(ctx, activityServiceListWorkersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) ListUpcomingRuns(ctx context.Context, req *v1.ListUpcomingRunsRequest) (*v1.ListUpcomingRunsResponse, error) {
+	var res v1.ListUpcomingRunsResponse
+	if err := c.client.CallUnary(ctx, activityServiceListUpcomingRunsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) GetUpcomingLoad(ctx context.Context, req *v1.GetUpcomingLoadRequest) (*v1.GetUpcomingLoadResponse, error) {
+	var res v1.GetUpcomingLoadResponse
+	if err := c.client.CallUnary(ctx, activityServiceGetUpcomingLoadSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) ListFailures(ctx context.Context, req *v1.ListFailuresRequest) (*v1.ListFailuresResponse, error) {
+	var res v1.ListFailuresResponse
+	if err := c.client.CallUnary(ctx, activityServiceListFailuresSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) ListTaskFigures(ctx context.Context, req *v1.ListTaskFiguresRequest) (*v1.ListTaskFiguresResponse, error) {
+	var res v1.ListTaskFiguresResponse
+	if err := c.client.CallUnary(ctx, activityServiceListTaskFiguresSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) GetTaskFigures(ctx context.Context, req *v1.GetTaskFiguresRequest) (*v1.GetTaskFiguresResponse, error) {
+	var res v1.GetTaskFiguresResponse
+	if err := c.client.CallUnary(ctx, activityServiceGetTaskFiguresSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *activityServiceClient) GetThroughput(ctx context.Context, req *v1.GetThroughputRequest) (*v1.GetThroughputResponse, error) {
+	var res v1.GetThroughputResponse
+	if err := c.client.CallUnary(ctx, activityServiceGetThroughputSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type activityServiceHandler struct{ svc ActivityServiceHandler }
+
+func (h activityServiceHandler) waitJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.WaitJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.WaitJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) explainJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExplainJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExplainJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) listWorkers(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListWorkersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListWorkers(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) listUpcomingRuns(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListUpcomingRunsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListUpcomingRuns(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) getUpcomingLoad(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetUpcomingLoadRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetUpcomingLoad(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) listFailures(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListFailuresRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListFailures(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) listTaskFigures(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListTaskFiguresRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListTaskFigures(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) getTaskFigures(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetTaskFiguresRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetTaskFigures(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h activityServiceHandler) getThroughput(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetThroughputRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetThroughput(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

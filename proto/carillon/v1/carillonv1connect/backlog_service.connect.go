@@ -5,49 +5,77 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// BacklogServiceName is the fully-qualified name of the BacklogService service.
 	BacklogServiceName = "carillon.v1.BacklogService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// BacklogServiceRetryExecutionProcedure is the fully-qualified name of the BacklogService's
+	// BacklogServiceRetryExecutionProcedure is the procedure name of the BacklogService's
 	// RetryExecution RPC.
 	BacklogServiceRetryExecutionProcedure = "/carillon.v1.BacklogService/RetryExecution"
-	// BacklogServiceRetryExecutionsProcedure is the fully-qualified name of the BacklogService's
+	// BacklogServiceRetryExecutionsProcedure is the procedure name of the BacklogService's
 	// RetryExecutions RPC.
 	BacklogServiceRetryExecutionsProcedure = "/carillon.v1.BacklogService/RetryExecutions"
-	// BacklogServiceCancelExecutionsProcedure is the fully-qualified name of the BacklogService's
+	// BacklogServiceCancelExecutionsProcedure is the procedure name of the BacklogService's
 	// CancelExecutions RPC.
 	BacklogServiceCancelExecutionsProcedure = "/carillon.v1.BacklogService/CancelExecutions"
-	// BacklogServiceDeleteJobsProcedure is the fully-qualified name of the BacklogService's DeleteJobs
-	// RPC.
+	// BacklogServiceDeleteJobsProcedure is the procedure name of the BacklogService's DeleteJobs RPC.
 	BacklogServiceDeleteJobsProcedure = "/carillon.v1.BacklogService/DeleteJobs"
-	// BacklogServiceGroupDeadLettersProcedure is the fully-qualified name of the BacklogService's
+	// BacklogServiceGroupDeadLettersProcedure is the procedure name of the BacklogService's
 	// GroupDeadLetters RPC.
 	BacklogServiceGroupDeadLettersProcedure = "/carillon.v1.BacklogService/GroupDeadLetters"
+)
+
+var (
+	backlogServiceRetryExecutionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods().ByName("RetryExecution"),
+			Procedure:  BacklogServiceRetryExecutionProcedure,
+		}
+	})
+	backlogServiceRetryExecutionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods().ByName("RetryExecutions"),
+			Procedure:  BacklogServiceRetryExecutionsProcedure,
+		}
+	})
+	backlogServiceCancelExecutionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods().ByName("CancelExecutions"),
+			Procedure:  BacklogServiceCancelExecutionsProcedure,
+		}
+	})
+	backlogServiceDeleteJobsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods().ByName("DeleteJobs"),
+			Procedure:  BacklogServiceDeleteJobsProcedure,
+		}
+	})
+	backlogServiceGroupDeadLettersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods().ByName("GroupDeadLetters"),
+			Procedure:  BacklogServiceGroupDeadLettersProcedure,
+		}
+	})
 )
 
 // BacklogServiceClient is a client for the carillon.v1.BacklogService service.
@@ -55,19 +83,19 @@ type BacklogServiceClient interface {
 	// RetryExecution makes an execution that waits for its next attempt ready now. One that is already ready or running is
 	// returned unchanged. It fails with not_found, or with failed_precondition if the execution has not run yet or has ended.
 	// In REST, the response body is the execution.
-	RetryExecution(context.Context, *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error)
+	RetryExecution(context.Context, *v1.RetryExecutionRequest) (*v1.RetryExecutionResponse, error)
 	// RetryExecutions makes the matching executions that wait for their next attempt ready now, each as RetryExecution would. It leaves
 	// suspended executions alone. It is a durable task. For example, in REST:
 	//
 	//   POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
-	RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error)
+	RetryExecutions(context.Context, *v1.RetryExecutionsRequest) (*v1.RetryExecutionsResponse, error)
 	// CancelExecutions cancels the unfinished executions that match a filter, each as CancelExecution would. It is a durable
 	// task. For example, in REST:
 	//
 	//   POST /v1/executions:cancel {"filter": {"queue": "email"}, "dryRun": true}
-	CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error)
+	CancelExecutions(context.Context, *v1.CancelExecutionsRequest) (*v1.CancelExecutionsResponse, error)
 	// DeleteJobs deletes the jobs that match a filter, each as DeleteJob would. It is a durable task.
-	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
+	DeleteJobs(context.Context, *v1.DeleteJobsRequest) (*v1.DeleteJobsResponse, error)
 	// GroupDeadLetters counts a tenant's dead letters by cause. Errors that differ only in numbers, ids and email addresses are
 	// one group. The filter is that of RequeueDeadLetters and PurgeDeadLetters, so the call also previews them.
 	//
@@ -75,85 +103,13 @@ type BacklogServiceClient interface {
 	// For example, in REST:
 	//
 	//   GET /v1/dead-letters/groups?where.task=send_mail
-	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
+	GroupDeadLetters(context.Context, *v1.GroupDeadLettersRequest) (*v1.GroupDeadLettersResponse, error)
 }
 
-// NewBacklogServiceClient constructs a client for the carillon.v1.BacklogService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewBacklogServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) BacklogServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	backlogServiceMethods := v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods()
-	return &backlogServiceClient{
-		retryExecution: connect.NewClient[v1.RetryExecutionRequest, v1.RetryExecutionResponse](
-			httpClient,
-			baseURL+BacklogServiceRetryExecutionProcedure,
-			connect.WithSchema(backlogServiceMethods.ByName("RetryExecution")),
-			connect.WithClientOptions(opts...),
-		),
-		retryExecutions: connect.NewClient[v1.RetryExecutionsRequest, v1.RetryExecutionsResponse](
-			httpClient,
-			baseURL+BacklogServiceRetryExecutionsProcedure,
-			connect.WithSchema(backlogServiceMethods.ByName("RetryExecutions")),
-			connect.WithClientOptions(opts...),
-		),
-		cancelExecutions: connect.NewClient[v1.CancelExecutionsRequest, v1.CancelExecutionsResponse](
-			httpClient,
-			baseURL+BacklogServiceCancelExecutionsProcedure,
-			connect.WithSchema(backlogServiceMethods.ByName("CancelExecutions")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteJobs: connect.NewClient[v1.DeleteJobsRequest, v1.DeleteJobsResponse](
-			httpClient,
-			baseURL+BacklogServiceDeleteJobsProcedure,
-			connect.WithSchema(backlogServiceMethods.ByName("DeleteJobs")),
-			connect.WithClientOptions(opts...),
-		),
-		groupDeadLetters: connect.NewClient[v1.GroupDeadLettersRequest, v1.GroupDeadLettersResponse](
-			httpClient,
-			baseURL+BacklogServiceGroupDeadLettersProcedure,
-			connect.WithSchema(backlogServiceMethods.ByName("GroupDeadLetters")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// backlogServiceClient implements BacklogServiceClient.
-type backlogServiceClient struct {
-	retryExecution   *connect.Client[v1.RetryExecutionRequest, v1.RetryExecutionResponse]
-	retryExecutions  *connect.Client[v1.RetryExecutionsRequest, v1.RetryExecutionsResponse]
-	cancelExecutions *connect.Client[v1.CancelExecutionsRequest, v1.CancelExecutionsResponse]
-	deleteJobs       *connect.Client[v1.DeleteJobsRequest, v1.DeleteJobsResponse]
-	groupDeadLetters *connect.Client[v1.GroupDeadLettersRequest, v1.GroupDeadLettersResponse]
-}
-
-// RetryExecution calls carillon.v1.BacklogService.RetryExecution.
-func (c *backlogServiceClient) RetryExecution(ctx context.Context, req *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error) {
-	return c.retryExecution.CallUnary(ctx, req)
-}
-
-// RetryExecutions calls carillon.v1.BacklogService.RetryExecutions.
-func (c *backlogServiceClient) RetryExecutions(ctx context.Context, req *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error) {
-	return c.retryExecutions.CallUnary(ctx, req)
-}
-
-// CancelExecutions calls carillon.v1.BacklogService.CancelExecutions.
-func (c *backlogServiceClient) CancelExecutions(ctx context.Context, req *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error) {
-	return c.cancelExecutions.CallUnary(ctx, req)
-}
-
-// DeleteJobs calls carillon.v1.BacklogService.DeleteJobs.
-func (c *backlogServiceClient) DeleteJobs(ctx context.Context, req *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error) {
-	return c.deleteJobs.CallUnary(ctx, req)
-}
-
-// GroupDeadLetters calls carillon.v1.BacklogService.GroupDeadLetters.
-func (c *backlogServiceClient) GroupDeadLetters(ctx context.Context, req *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error) {
-	return c.groupDeadLetters.CallUnary(ctx, req)
+// NewBacklogServiceClient constructs a client for the carillon.v1.BacklogService service. Multiple
+// service clients may share a single connect.Client.
+func NewBacklogServiceClient(client *connect.Client) BacklogServiceClient {
+	return &backlogServiceClient{client: client}
 }
 
 // BacklogServiceHandler is an implementation of the carillon.v1.BacklogService service.
@@ -161,19 +117,19 @@ type BacklogServiceHandler interface {
 	// RetryExecution makes an execution that waits for its next attempt ready now. One that is already ready or running is
 	// returned unchanged. It fails with not_found, or with failed_precondition if the execution has not run yet or has ended.
 	// In REST, the response body is the execution.
-	RetryExecution(context.Context, *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error)
+	RetryExecution(context.Context, *v1.RetryExecutionRequest) (*v1.RetryExecutionResponse, error)
 	// RetryExecutions makes the matching executions that wait for their next attempt ready now, each as RetryExecution would. It leaves
 	// suspended executions alone. It is a durable task. For example, in REST:
 	//
 	//   POST /v1/executions:retry {"where": {"task": "send_mail", "failing": true}}
-	RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error)
+	RetryExecutions(context.Context, *v1.RetryExecutionsRequest) (*v1.RetryExecutionsResponse, error)
 	// CancelExecutions cancels the unfinished executions that match a filter, each as CancelExecution would. It is a durable
 	// task. For example, in REST:
 	//
 	//   POST /v1/executions:cancel {"filter": {"queue": "email"}, "dryRun": true}
-	CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error)
+	CancelExecutions(context.Context, *v1.CancelExecutionsRequest) (*v1.CancelExecutionsResponse, error)
 	// DeleteJobs deletes the jobs that match a filter, each as DeleteJob would. It is a durable task.
-	DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error)
+	DeleteJobs(context.Context, *v1.DeleteJobsRequest) (*v1.DeleteJobsResponse, error)
 	// GroupDeadLetters counts a tenant's dead letters by cause. Errors that differ only in numbers, ids and email addresses are
 	// one group. The filter is that of RequeueDeadLetters and PurgeDeadLetters, so the call also previews them.
 	//
@@ -181,83 +137,147 @@ type BacklogServiceHandler interface {
 	// For example, in REST:
 	//
 	//   GET /v1/dead-letters/groups?where.task=send_mail
-	GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error)
+	GroupDeadLetters(context.Context, *v1.GroupDeadLettersRequest) (*v1.GroupDeadLettersResponse, error)
 }
 
-// NewBacklogServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewBacklogServiceHandler(svc BacklogServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	backlogServiceMethods := v1.File_carillon_v1_backlog_service_proto.Services().ByName("BacklogService").Methods()
-	backlogServiceRetryExecutionHandler := connect.NewUnaryHandler(
-		BacklogServiceRetryExecutionProcedure,
-		svc.RetryExecution,
-		connect.WithSchema(backlogServiceMethods.ByName("RetryExecution")),
-		connect.WithHandlerOptions(opts...),
+// RegisterBacklogServiceHandler registers svc as the carillon.v1.BacklogService implementation on
+// server.
+func RegisterBacklogServiceHandler(server *connect.Server, svc BacklogServiceHandler) {
+	adapter := backlogServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: backlogServiceRetryExecutionSpec(), Handler: adapter.retryExecution},
+		connect.Method{Spec: backlogServiceRetryExecutionsSpec(), Handler: adapter.retryExecutions},
+		connect.Method{Spec: backlogServiceCancelExecutionsSpec(), Handler: adapter.cancelExecutions},
+		connect.Method{Spec: backlogServiceDeleteJobsSpec(), Handler: adapter.deleteJobs},
+		connect.Method{Spec: backlogServiceGroupDeadLettersSpec(), Handler: adapter.groupDeadLetters},
 	)
-	backlogServiceRetryExecutionsHandler := connect.NewUnaryHandler(
-		BacklogServiceRetryExecutionsProcedure,
-		svc.RetryExecutions,
-		connect.WithSchema(backlogServiceMethods.ByName("RetryExecutions")),
-		connect.WithHandlerOptions(opts...),
-	)
-	backlogServiceCancelExecutionsHandler := connect.NewUnaryHandler(
-		BacklogServiceCancelExecutionsProcedure,
-		svc.CancelExecutions,
-		connect.WithSchema(backlogServiceMethods.ByName("CancelExecutions")),
-		connect.WithHandlerOptions(opts...),
-	)
-	backlogServiceDeleteJobsHandler := connect.NewUnaryHandler(
-		BacklogServiceDeleteJobsProcedure,
-		svc.DeleteJobs,
-		connect.WithSchema(backlogServiceMethods.ByName("DeleteJobs")),
-		connect.WithHandlerOptions(opts...),
-	)
-	backlogServiceGroupDeadLettersHandler := connect.NewUnaryHandler(
-		BacklogServiceGroupDeadLettersProcedure,
-		svc.GroupDeadLetters,
-		connect.WithSchema(backlogServiceMethods.ByName("GroupDeadLetters")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.BacklogService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case BacklogServiceRetryExecutionProcedure:
-			backlogServiceRetryExecutionHandler.ServeHTTP(w, r)
-		case BacklogServiceRetryExecutionsProcedure:
-			backlogServiceRetryExecutionsHandler.ServeHTTP(w, r)
-		case BacklogServiceCancelExecutionsProcedure:
-			backlogServiceCancelExecutionsHandler.ServeHTTP(w, r)
-		case BacklogServiceDeleteJobsProcedure:
-			backlogServiceDeleteJobsHandler.ServeHTTP(w, r)
-		case BacklogServiceGroupDeadLettersProcedure:
-			backlogServiceGroupDeadLettersHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedBacklogServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedBacklogServiceHandler struct{}
 
-func (UnimplementedBacklogServiceHandler) RetryExecution(context.Context, *connect.Request[v1.RetryExecutionRequest]) (*connect.Response[v1.RetryExecutionResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.RetryExecution is not implemented"))
+func (UnimplementedBacklogServiceHandler) RetryExecution(context.Context, *v1.RetryExecutionRequest) (*v1.RetryExecutionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BacklogService.RetryExecution is not implemented")
 }
 
-func (UnimplementedBacklogServiceHandler) RetryExecutions(context.Context, *connect.Request[v1.RetryExecutionsRequest]) (*connect.Response[v1.RetryExecutionsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.RetryExecutions is not implemented"))
+func (UnimplementedBacklogServiceHandler) RetryExecutions(context.Context, *v1.RetryExecutionsRequest) (*v1.RetryExecutionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BacklogService.RetryExecutions is not implemented")
 }
 
-func (UnimplementedBacklogServiceHandler) CancelExecutions(context.Context, *connect.Request[v1.CancelExecutionsRequest]) (*connect.Response[v1.CancelExecutionsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.CancelExecutions is not implemented"))
+func (UnimplementedBacklogServiceHandler) CancelExecutions(context.Context, *v1.CancelExecutionsRequest) (*v1.CancelExecutionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BacklogService.CancelExecutions is not implemented")
 }
 
-func (UnimplementedBacklogServiceHandler) DeleteJobs(context.Context, *connect.Request[v1.DeleteJobsRequest]) (*connect.Response[v1.DeleteJobsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.DeleteJobs is not implemented"))
+func (UnimplementedBacklogServiceHandler) DeleteJobs(context.Context, *v1.DeleteJobsRequest) (*v1.DeleteJobsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BacklogService.DeleteJobs is not implemented")
 }
 
-func (UnimplementedBacklogServiceHandler) GroupDeadLetters(context.Context, *connect.Request[v1.GroupDeadLettersRequest]) (*connect.Response[v1.GroupDeadLettersResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BacklogService.GroupDeadLetters is not implemented"))
+func (UnimplementedBacklogServiceHandler) GroupDeadLetters(context.Context, *v1.GroupDeadLettersRequest) (*v1.GroupDeadLettersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BacklogService.GroupDeadLetters is not implemented")
+}
+
+type backlogServiceClient struct {
+	client *connect.Client
+}
+
+func (c *backlogServiceClient) RetryExecution(ctx context.Context, req *v1.RetryExecutionRequest) (*v1.RetryExecutionResponse, error) {
+	var res v1.RetryExecutionResponse
+	if err := c.client.CallUnary(ctx, backlogServiceRetryExecutionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backlogServiceClient) RetryExecutions(ctx context.Context, req *v1.RetryExecutionsRequest) (*v1.RetryExecutionsResponse, error) {
+	var res v1.RetryExecutionsResponse
+	if err := c.client.CallUnary(ctx, backlogServiceRetryExecutionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backlogServiceClient) CancelExecutions(ctx context.Context, req *v1.CancelExecutionsRequest) (*v1.CancelExecutionsResponse, error) {
+	var res v1.CancelExecutionsResponse
+	if err := c.client.CallUnary(ctx, backlogServiceCancelExecutionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backlogServiceClient) DeleteJobs(ctx context.Context, req *v1.DeleteJobsRequest) (*v1.DeleteJobsResponse, error) {
+	var res v1.DeleteJobsResponse
+	if err := c.client.CallUnary(ctx, backlogServiceDeleteJobsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backlogServiceClient) GroupDeadLetters(ctx context.Context, req *v1.GroupDeadLettersRequest) (*v1.GroupDeadLettersResponse, error) {
+	var res v1.GroupDeadLettersResponse
+	if err := c.client.CallUnary(ctx, backlogServiceGroupDeadLettersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type backlogServiceHandler struct{ svc BacklogServiceHandler }
+
+func (h backlogServiceHandler) retryExecution(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RetryExecutionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RetryExecution(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backlogServiceHandler) retryExecutions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RetryExecutionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RetryExecutions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backlogServiceHandler) cancelExecutions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CancelExecutionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CancelExecutions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backlogServiceHandler) deleteJobs(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteJobsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteJobs(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backlogServiceHandler) groupDeadLetters(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GroupDeadLettersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GroupDeadLetters(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

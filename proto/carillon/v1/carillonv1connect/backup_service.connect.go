@@ -5,52 +5,72 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// BackupServiceName is the fully-qualified name of the BackupService service.
 	BackupServiceName = "carillon.v1.BackupService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// BackupServiceGetBackupLayoutProcedure is the fully-qualified name of the BackupService's
+	// BackupServiceGetBackupLayoutProcedure is the procedure name of the BackupService's
 	// GetBackupLayout RPC.
 	BackupServiceGetBackupLayoutProcedure = "/carillon.v1.BackupService/GetBackupLayout"
-	// BackupServiceExportShardProcedure is the fully-qualified name of the BackupService's ExportShard
-	// RPC.
+	// BackupServiceExportShardProcedure is the procedure name of the BackupService's ExportShard RPC.
 	BackupServiceExportShardProcedure = "/carillon.v1.BackupService/ExportShard"
-	// BackupServiceExportControlRecordsProcedure is the fully-qualified name of the BackupService's
+	// BackupServiceExportControlRecordsProcedure is the procedure name of the BackupService's
 	// ExportControlRecords RPC.
 	BackupServiceExportControlRecordsProcedure = "/carillon.v1.BackupService/ExportControlRecords"
-	// BackupServiceRecordBackupProcedure is the fully-qualified name of the BackupService's
-	// RecordBackup RPC.
+	// BackupServiceRecordBackupProcedure is the procedure name of the BackupService's RecordBackup RPC.
 	BackupServiceRecordBackupProcedure = "/carillon.v1.BackupService/RecordBackup"
+)
+
+var (
+	backupServiceGetBackupLayoutSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backup_service_proto.Services().ByName("BackupService").Methods().ByName("GetBackupLayout"),
+			Procedure:  BackupServiceGetBackupLayoutProcedure,
+		}
+	})
+	backupServiceExportShardSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backup_service_proto.Services().ByName("BackupService").Methods().ByName("ExportShard"),
+			Procedure:  BackupServiceExportShardProcedure,
+		}
+	})
+	backupServiceExportControlRecordsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backup_service_proto.Services().ByName("BackupService").Methods().ByName("ExportControlRecords"),
+			Procedure:  BackupServiceExportControlRecordsProcedure,
+		}
+	})
+	backupServiceRecordBackupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_backup_service_proto.Services().ByName("BackupService").Methods().ByName("RecordBackup"),
+			Procedure:  BackupServiceRecordBackupProcedure,
+		}
+	})
 )
 
 // BackupServiceClient is a client for the carillon.v1.BackupService service.
 type BackupServiceClient interface {
 	// GetBackupLayout returns the cluster's identity and the assignment of slots to shards.
-	GetBackupLayout(context.Context, *connect.Request[v1.GetBackupLayoutRequest]) (*connect.Response[v1.GetBackupLayoutResponse], error)
+	GetBackupLayout(context.Context, *v1.GetBackupLayoutRequest) (*v1.GetBackupLayoutResponse, error)
 	// ExportShard returns one page of a shard's rows. All pages come from one snapshot, which includes everything that
 	// was acknowledged before the first call. Any node serves any page, and a call can be repeated.
 	//
@@ -59,83 +79,23 @@ type BackupServiceClient interface {
 	//
 	// It delays the seal of a running split for a minute, or until RecordBackup. It fails with failed_precondition if the
 	// shard has been split; start the backup again.
-	ExportShard(context.Context, *connect.Request[v1.ExportShardRequest]) (*connect.Response[v1.ExportShardResponse], error)
+	ExportShard(context.Context, *v1.ExportShardRequest) (*v1.ExportShardResponse, error)
 	// ExportControlRecords returns one page of the settings, access records and event consumers.
-	ExportControlRecords(context.Context, *connect.Request[v1.ExportControlRecordsRequest]) (*connect.Response[v1.ExportControlRecordsResponse], error)
+	ExportControlRecords(context.Context, *v1.ExportControlRecordsRequest) (*v1.ExportControlRecordsResponse, error)
 	// RecordBackup notes that a backup was completed, for monitoring.
-	RecordBackup(context.Context, *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error)
+	RecordBackup(context.Context, *v1.RecordBackupRequest) (*v1.RecordBackupResponse, error)
 }
 
-// NewBackupServiceClient constructs a client for the carillon.v1.BackupService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewBackupServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) BackupServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	backupServiceMethods := v1.File_carillon_v1_backup_service_proto.Services().ByName("BackupService").Methods()
-	return &backupServiceClient{
-		getBackupLayout: connect.NewClient[v1.GetBackupLayoutRequest, v1.GetBackupLayoutResponse](
-			httpClient,
-			baseURL+BackupServiceGetBackupLayoutProcedure,
-			connect.WithSchema(backupServiceMethods.ByName("GetBackupLayout")),
-			connect.WithClientOptions(opts...),
-		),
-		exportShard: connect.NewClient[v1.ExportShardRequest, v1.ExportShardResponse](
-			httpClient,
-			baseURL+BackupServiceExportShardProcedure,
-			connect.WithSchema(backupServiceMethods.ByName("ExportShard")),
-			connect.WithClientOptions(opts...),
-		),
-		exportControlRecords: connect.NewClient[v1.ExportControlRecordsRequest, v1.ExportControlRecordsResponse](
-			httpClient,
-			baseURL+BackupServiceExportControlRecordsProcedure,
-			connect.WithSchema(backupServiceMethods.ByName("ExportControlRecords")),
-			connect.WithClientOptions(opts...),
-		),
-		recordBackup: connect.NewClient[v1.RecordBackupRequest, v1.RecordBackupResponse](
-			httpClient,
-			baseURL+BackupServiceRecordBackupProcedure,
-			connect.WithSchema(backupServiceMethods.ByName("RecordBackup")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// backupServiceClient implements BackupServiceClient.
-type backupServiceClient struct {
-	getBackupLayout      *connect.Client[v1.GetBackupLayoutRequest, v1.GetBackupLayoutResponse]
-	exportShard          *connect.Client[v1.ExportShardRequest, v1.ExportShardResponse]
-	exportControlRecords *connect.Client[v1.ExportControlRecordsRequest, v1.ExportControlRecordsResponse]
-	recordBackup         *connect.Client[v1.RecordBackupRequest, v1.RecordBackupResponse]
-}
-
-// GetBackupLayout calls carillon.v1.BackupService.GetBackupLayout.
-func (c *backupServiceClient) GetBackupLayout(ctx context.Context, req *connect.Request[v1.GetBackupLayoutRequest]) (*connect.Response[v1.GetBackupLayoutResponse], error) {
-	return c.getBackupLayout.CallUnary(ctx, req)
-}
-
-// ExportShard calls carillon.v1.BackupService.ExportShard.
-func (c *backupServiceClient) ExportShard(ctx context.Context, req *connect.Request[v1.ExportShardRequest]) (*connect.Response[v1.ExportShardResponse], error) {
-	return c.exportShard.CallUnary(ctx, req)
-}
-
-// ExportControlRecords calls carillon.v1.BackupService.ExportControlRecords.
-func (c *backupServiceClient) ExportControlRecords(ctx context.Context, req *connect.Request[v1.ExportControlRecordsRequest]) (*connect.Response[v1.ExportControlRecordsResponse], error) {
-	return c.exportControlRecords.CallUnary(ctx, req)
-}
-
-// RecordBackup calls carillon.v1.BackupService.RecordBackup.
-func (c *backupServiceClient) RecordBackup(ctx context.Context, req *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error) {
-	return c.recordBackup.CallUnary(ctx, req)
+// NewBackupServiceClient constructs a client for the carillon.v1.BackupService service. Multiple
+// service clients may share a single connect.Client.
+func NewBackupServiceClient(client *connect.Client) BackupServiceClient {
+	return &backupServiceClient{client: client}
 }
 
 // BackupServiceHandler is an implementation of the carillon.v1.BackupService service.
 type BackupServiceHandler interface {
 	// GetBackupLayout returns the cluster's identity and the assignment of slots to shards.
-	GetBackupLayout(context.Context, *connect.Request[v1.GetBackupLayoutRequest]) (*connect.Response[v1.GetBackupLayoutResponse], error)
+	GetBackupLayout(context.Context, *v1.GetBackupLayoutRequest) (*v1.GetBackupLayoutResponse, error)
 	// ExportShard returns one page of a shard's rows. All pages come from one snapshot, which includes everything that
 	// was acknowledged before the first call. Any node serves any page, and a call can be repeated.
 	//
@@ -144,75 +104,126 @@ type BackupServiceHandler interface {
 	//
 	// It delays the seal of a running split for a minute, or until RecordBackup. It fails with failed_precondition if the
 	// shard has been split; start the backup again.
-	ExportShard(context.Context, *connect.Request[v1.ExportShardRequest]) (*connect.Response[v1.ExportShardResponse], error)
+	ExportShard(context.Context, *v1.ExportShardRequest) (*v1.ExportShardResponse, error)
 	// ExportControlRecords returns one page of the settings, access records and event consumers.
-	ExportControlRecords(context.Context, *connect.Request[v1.ExportControlRecordsRequest]) (*connect.Response[v1.ExportControlRecordsResponse], error)
+	ExportControlRecords(context.Context, *v1.ExportControlRecordsRequest) (*v1.ExportControlRecordsResponse, error)
 	// RecordBackup notes that a backup was completed, for monitoring.
-	RecordBackup(context.Context, *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error)
+	RecordBackup(context.Context, *v1.RecordBackupRequest) (*v1.RecordBackupResponse, error)
 }
 
-// NewBackupServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewBackupServiceHandler(svc BackupServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	backupServiceMethods := v1.File_carillon_v1_backup_service_proto.Services().ByName("BackupService").Methods()
-	backupServiceGetBackupLayoutHandler := connect.NewUnaryHandler(
-		BackupServiceGetBackupLayoutProcedure,
-		svc.GetBackupLayout,
-		connect.WithSchema(backupServiceMethods.ByName("GetBackupLayout")),
-		connect.WithHandlerOptions(opts...),
+// RegisterBackupServiceHandler registers svc as the carillon.v1.BackupService implementation on
+// server.
+func RegisterBackupServiceHandler(server *connect.Server, svc BackupServiceHandler) {
+	adapter := backupServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: backupServiceGetBackupLayoutSpec(), Handler: adapter.getBackupLayout},
+		connect.Method{Spec: backupServiceExportShardSpec(), Handler: adapter.exportShard},
+		connect.Method{Spec: backupServiceExportControlRecordsSpec(), Handler: adapter.exportControlRecords},
+		connect.Method{Spec: backupServiceRecordBackupSpec(), Handler: adapter.recordBackup},
 	)
-	backupServiceExportShardHandler := connect.NewUnaryHandler(
-		BackupServiceExportShardProcedure,
-		svc.ExportShard,
-		connect.WithSchema(backupServiceMethods.ByName("ExportShard")),
-		connect.WithHandlerOptions(opts...),
-	)
-	backupServiceExportControlRecordsHandler := connect.NewUnaryHandler(
-		BackupServiceExportControlRecordsProcedure,
-		svc.ExportControlRecords,
-		connect.WithSchema(backupServiceMethods.ByName("ExportControlRecords")),
-		connect.WithHandlerOptions(opts...),
-	)
-	backupServiceRecordBackupHandler := connect.NewUnaryHandler(
-		BackupServiceRecordBackupProcedure,
-		svc.RecordBackup,
-		connect.WithSchema(backupServiceMethods.ByName("RecordBackup")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.BackupService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case BackupServiceGetBackupLayoutProcedure:
-			backupServiceGetBackupLayoutHandler.ServeHTTP(w, r)
-		case BackupServiceExportShardProcedure:
-			backupServiceExportShardHandler.ServeHTTP(w, r)
-		case BackupServiceExportControlRecordsProcedure:
-			backupServiceExportControlRecordsHandler.ServeHTTP(w, r)
-		case BackupServiceRecordBackupProcedure:
-			backupServiceRecordBackupHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedBackupServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedBackupServiceHandler struct{}
 
-func (UnimplementedBackupServiceHandler) GetBackupLayout(context.Context, *connect.Request[v1.GetBackupLayoutRequest]) (*connect.Response[v1.GetBackupLayoutResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BackupService.GetBackupLayout is not implemented"))
+func (UnimplementedBackupServiceHandler) GetBackupLayout(context.Context, *v1.GetBackupLayoutRequest) (*v1.GetBackupLayoutResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BackupService.GetBackupLayout is not implemented")
 }
 
-func (UnimplementedBackupServiceHandler) ExportShard(context.Context, *connect.Request[v1.ExportShardRequest]) (*connect.Response[v1.ExportShardResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BackupService.ExportShard is not implemented"))
+func (UnimplementedBackupServiceHandler) ExportShard(context.Context, *v1.ExportShardRequest) (*v1.ExportShardResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BackupService.ExportShard is not implemented")
 }
 
-func (UnimplementedBackupServiceHandler) ExportControlRecords(context.Context, *connect.Request[v1.ExportControlRecordsRequest]) (*connect.Response[v1.ExportControlRecordsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BackupService.ExportControlRecords is not implemented"))
+func (UnimplementedBackupServiceHandler) ExportControlRecords(context.Context, *v1.ExportControlRecordsRequest) (*v1.ExportControlRecordsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BackupService.ExportControlRecords is not implemented")
 }
 
-func (UnimplementedBackupServiceHandler) RecordBackup(context.Context, *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.BackupService.RecordBackup is not implemented"))
+func (UnimplementedBackupServiceHandler) RecordBackup(context.Context, *v1.RecordBackupRequest) (*v1.RecordBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.BackupService.RecordBackup is not implemented")
+}
+
+type backupServiceClient struct {
+	client *connect.Client
+}
+
+func (c *backupServiceClient) GetBackupLayout(ctx context.Context, req *v1.GetBackupLayoutRequest) (*v1.GetBackupLayoutResponse, error) {
+	var res v1.GetBackupLayoutResponse
+	if err := c.client.CallUnary(ctx, backupServiceGetBackupLayoutSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backupServiceClient) ExportShard(ctx context.Context, req *v1.ExportShardRequest) (*v1.ExportShardResponse, error) {
+	var res v1.ExportShardResponse
+	if err := c.client.CallUnary(ctx, backupServiceExportShardSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backupServiceClient) ExportControlRecords(ctx context.Context, req *v1.ExportControlRecordsRequest) (*v1.ExportControlRecordsResponse, error) {
+	var res v1.ExportControlRecordsResponse
+	if err := c.client.CallUnary(ctx, backupServiceExportControlRecordsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *backupServiceClient) RecordBackup(ctx context.Context, req *v1.RecordBackupRequest) (*v1.RecordBackupResponse, error) {
+	var res v1.RecordBackupResponse
+	if err := c.client.CallUnary(ctx, backupServiceRecordBackupSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type backupServiceHandler struct{ svc BackupServiceHandler }
+
+func (h backupServiceHandler) getBackupLayout(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetBackupLayoutRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetBackupLayout(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backupServiceHandler) exportShard(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExportShardRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExportShard(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backupServiceHandler) exportControlRecords(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExportControlRecordsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExportControlRecords(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h backupServiceHandler) recordBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RecordBackupRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecordBackup(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

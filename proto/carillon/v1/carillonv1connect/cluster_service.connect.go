@@ -5,104 +5,157 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ClusterServiceName is the fully-qualified name of the ClusterService service.
 	ClusterServiceName = "carillon.v1.ClusterService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ClusterServiceGetClusterProcedure is the fully-qualified name of the ClusterService's GetCluster
-	// RPC.
+	// ClusterServiceGetClusterProcedure is the procedure name of the ClusterService's GetCluster RPC.
 	ClusterServiceGetClusterProcedure = "/carillon.v1.ClusterService/GetCluster"
-	// ClusterServiceTransferLeaderProcedure is the fully-qualified name of the ClusterService's
+	// ClusterServiceTransferLeaderProcedure is the procedure name of the ClusterService's
 	// TransferLeader RPC.
 	ClusterServiceTransferLeaderProcedure = "/carillon.v1.ClusterService/TransferLeader"
-	// ClusterServiceDrainNodeProcedure is the fully-qualified name of the ClusterService's DrainNode
-	// RPC.
+	// ClusterServiceDrainNodeProcedure is the procedure name of the ClusterService's DrainNode RPC.
 	ClusterServiceDrainNodeProcedure = "/carillon.v1.ClusterService/DrainNode"
-	// ClusterServiceUndrainNodeProcedure is the fully-qualified name of the ClusterService's
-	// UndrainNode RPC.
+	// ClusterServiceUndrainNodeProcedure is the procedure name of the ClusterService's UndrainNode RPC.
 	ClusterServiceUndrainNodeProcedure = "/carillon.v1.ClusterService/UndrainNode"
-	// ClusterServiceRemoveNodeProcedure is the fully-qualified name of the ClusterService's RemoveNode
-	// RPC.
+	// ClusterServiceRemoveNodeProcedure is the procedure name of the ClusterService's RemoveNode RPC.
 	ClusterServiceRemoveNodeProcedure = "/carillon.v1.ClusterService/RemoveNode"
-	// ClusterServiceReplaceStoreProcedure is the fully-qualified name of the ClusterService's
-	// ReplaceStore RPC.
+	// ClusterServiceReplaceStoreProcedure is the procedure name of the ClusterService's ReplaceStore
+	// RPC.
 	ClusterServiceReplaceStoreProcedure = "/carillon.v1.ClusterService/ReplaceStore"
-	// ClusterServiceVerifyClusterProcedure is the fully-qualified name of the ClusterService's
-	// VerifyCluster RPC.
+	// ClusterServiceVerifyClusterProcedure is the procedure name of the ClusterService's VerifyCluster
+	// RPC.
 	ClusterServiceVerifyClusterProcedure = "/carillon.v1.ClusterService/VerifyCluster"
-	// ClusterServiceGetClockProcedure is the fully-qualified name of the ClusterService's GetClock RPC.
+	// ClusterServiceGetClockProcedure is the procedure name of the ClusterService's GetClock RPC.
 	ClusterServiceGetClockProcedure = "/carillon.v1.ClusterService/GetClock"
-	// ClusterServiceAdvanceClockProcedure is the fully-qualified name of the ClusterService's
-	// AdvanceClock RPC.
+	// ClusterServiceAdvanceClockProcedure is the procedure name of the ClusterService's AdvanceClock
+	// RPC.
 	ClusterServiceAdvanceClockProcedure = "/carillon.v1.ClusterService/AdvanceClock"
+)
+
+var (
+	clusterServiceGetClusterSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("GetCluster"),
+			Procedure:  ClusterServiceGetClusterProcedure,
+		}
+	})
+	clusterServiceTransferLeaderSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("TransferLeader"),
+			Procedure:  ClusterServiceTransferLeaderProcedure,
+		}
+	})
+	clusterServiceDrainNodeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("DrainNode"),
+			Procedure:  ClusterServiceDrainNodeProcedure,
+		}
+	})
+	clusterServiceUndrainNodeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("UndrainNode"),
+			Procedure:  ClusterServiceUndrainNodeProcedure,
+		}
+	})
+	clusterServiceRemoveNodeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("RemoveNode"),
+			Procedure:  ClusterServiceRemoveNodeProcedure,
+		}
+	})
+	clusterServiceReplaceStoreSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("ReplaceStore"),
+			Procedure:  ClusterServiceReplaceStoreProcedure,
+		}
+	})
+	clusterServiceVerifyClusterSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("VerifyCluster"),
+			Procedure:  ClusterServiceVerifyClusterProcedure,
+		}
+	})
+	clusterServiceGetClockSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("GetClock"),
+			Procedure:  ClusterServiceGetClockProcedure,
+		}
+	})
+	clusterServiceAdvanceClockSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods().ByName("AdvanceClock"),
+			Procedure:  ClusterServiceAdvanceClockProcedure,
+		}
+	})
 )
 
 // ClusterServiceClient is a client for the carillon.v1.ClusterService service.
 type ClusterServiceClient interface {
 	// GetCluster returns the nodes, shards, leaders, backlog and alarms as the responding node sees them. It fails with
 	// unavailable only if that node has no information about the cluster yet.
-	GetCluster(context.Context, *connect.Request[v1.GetClusterRequest]) (*connect.Response[v1.GetClusterResponse], error)
+	GetCluster(context.Context, *v1.GetClusterRequest) (*v1.GetClusterResponse, error)
 	// TransferLeader moves the leadership of shards to another node. It waits for the transfers and reports the result of
 	// each. A shard that the target already leads is not an error.
 	//
 	// It fails with invalid_argument, with not_found for an unknown node or shard, or with failed_precondition on a
 	// single-node cluster.
-	TransferLeader(context.Context, *connect.Request[v1.TransferLeaderRequest]) (*connect.Response[v1.TransferLeaderResponse], error)
+	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
 	// DrainNode stops assigning replicas and leaderships to a node, and moves the ones it has to other nodes where
 	// possible. It returns the progress; call it again until done is set.
 	//
 	// It fails with not_found, or with failed_precondition if no other node could take over.
-	DrainNode(context.Context, *connect.Request[v1.DrainNodeRequest]) (*connect.Response[v1.DrainNodeResponse], error)
+	DrainNode(context.Context, *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error)
 	// UndrainNode cancels a drain, so that the node receives replicas and leaderships again. It fails with not_found, or
 	// with failed_precondition if the node's store was declared gone.
-	UndrainNode(context.Context, *connect.Request[v1.UndrainNodeRequest]) (*connect.Response[v1.UndrainNodeResponse], error)
+	UndrainNode(context.Context, *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error)
 	// RemoveNode permanently removes a node from the cluster. Its store is declared gone, it loses its vote in the
 	// control plane, and its replicas are rebuilt on other nodes that can take them. It returns the progress; call it
 	// again until done is set.
 	//
 	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, or if a shard or
 	// the control plane would lose its quorum. Any node can serve the call, including the one that is removed.
-	RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error)
+	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
 	// ReplaceStore declares a node's store permanently lost, so that its replicas are rebuilt on other nodes now instead
 	// of after it has been unreachable for five minutes. The store can never rejoin, but the node can, with an empty data
 	// directory. It returns the progress; call it again until done is set.
 	//
 	// It fails with not_found, or with failed_precondition if the store is still running or a shard would lose its
 	// quorum.
-	ReplaceStore(context.Context, *connect.Request[v1.ReplaceStoreRequest]) (*connect.Response[v1.ReplaceStoreResponse], error)
+	ReplaceStore(context.Context, *v1.ReplaceStoreRequest) (*v1.ReplaceStoreResponse, error)
 	// VerifyCluster checks the consistency of the stored data. All replicas of a shard hash their rows at the same log
 	// index and check the state's invariants, and the results are compared. It changes nothing, and reports problems in
 	// the response rather than as an error. A shard with millions of rows takes minutes, so verify a few shards per call.
 	// The call lasts as long as the replicas make progress, and their checks end soon after the caller stops waiting.
 	//
 	// It fails with not_found for an unknown shard.
-	VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error)
+	VerifyCluster(context.Context, *v1.VerifyClusterRequest) (*v1.VerifyClusterResponse, error)
 	// GetClock returns the time by which the responding node schedules jobs and timestamps log entries.
-	GetClock(context.Context, *connect.Request[v1.GetClockRequest]) (*connect.Response[v1.GetClockResponse], error)
+	GetClock(context.Context, *v1.GetClockRequest) (*v1.GetClockResponse, error)
 	// AdvanceClock moves a virtual clock forward, for tests. The clock stops at each due time on the way, so occurrences
 	// fire in order and with the timestamps they would have had. The call returns when everything due by the goal has
 	// become ready or has ended. It does not wait for workers, so a lease that expires on the way is lost.
@@ -112,177 +165,57 @@ type ClusterServiceClient interface {
 	//
 	// It fails with invalid_argument, or with failed_precondition if the server has no virtual clock or the goal is in
 	// the past.
-	AdvanceClock(context.Context, *connect.Request[v1.AdvanceClockRequest]) (*connect.Response[v1.AdvanceClockResponse], error)
+	AdvanceClock(context.Context, *v1.AdvanceClockRequest) (*v1.AdvanceClockResponse, error)
 }
 
-// NewClusterServiceClient constructs a client for the carillon.v1.ClusterService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ClusterServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	clusterServiceMethods := v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods()
-	return &clusterServiceClient{
-		getCluster: connect.NewClient[v1.GetClusterRequest, v1.GetClusterResponse](
-			httpClient,
-			baseURL+ClusterServiceGetClusterProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("GetCluster")),
-			connect.WithClientOptions(opts...),
-		),
-		transferLeader: connect.NewClient[v1.TransferLeaderRequest, v1.TransferLeaderResponse](
-			httpClient,
-			baseURL+ClusterServiceTransferLeaderProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("TransferLeader")),
-			connect.WithClientOptions(opts...),
-		),
-		drainNode: connect.NewClient[v1.DrainNodeRequest, v1.DrainNodeResponse](
-			httpClient,
-			baseURL+ClusterServiceDrainNodeProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("DrainNode")),
-			connect.WithClientOptions(opts...),
-		),
-		undrainNode: connect.NewClient[v1.UndrainNodeRequest, v1.UndrainNodeResponse](
-			httpClient,
-			baseURL+ClusterServiceUndrainNodeProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("UndrainNode")),
-			connect.WithClientOptions(opts...),
-		),
-		removeNode: connect.NewClient[v1.RemoveNodeRequest, v1.RemoveNodeResponse](
-			httpClient,
-			baseURL+ClusterServiceRemoveNodeProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("RemoveNode")),
-			connect.WithClientOptions(opts...),
-		),
-		replaceStore: connect.NewClient[v1.ReplaceStoreRequest, v1.ReplaceStoreResponse](
-			httpClient,
-			baseURL+ClusterServiceReplaceStoreProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("ReplaceStore")),
-			connect.WithClientOptions(opts...),
-		),
-		verifyCluster: connect.NewClient[v1.VerifyClusterRequest, v1.VerifyClusterResponse](
-			httpClient,
-			baseURL+ClusterServiceVerifyClusterProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("VerifyCluster")),
-			connect.WithClientOptions(opts...),
-		),
-		getClock: connect.NewClient[v1.GetClockRequest, v1.GetClockResponse](
-			httpClient,
-			baseURL+ClusterServiceGetClockProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("GetClock")),
-			connect.WithClientOptions(opts...),
-		),
-		advanceClock: connect.NewClient[v1.AdvanceClockRequest, v1.AdvanceClockResponse](
-			httpClient,
-			baseURL+ClusterServiceAdvanceClockProcedure,
-			connect.WithSchema(clusterServiceMethods.ByName("AdvanceClock")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// clusterServiceClient implements ClusterServiceClient.
-type clusterServiceClient struct {
-	getCluster     *connect.Client[v1.GetClusterRequest, v1.GetClusterResponse]
-	transferLeader *connect.Client[v1.TransferLeaderRequest, v1.TransferLeaderResponse]
-	drainNode      *connect.Client[v1.DrainNodeRequest, v1.DrainNodeResponse]
-	undrainNode    *connect.Client[v1.UndrainNodeRequest, v1.UndrainNodeResponse]
-	removeNode     *connect.Client[v1.RemoveNodeRequest, v1.RemoveNodeResponse]
-	replaceStore   *connect.Client[v1.ReplaceStoreRequest, v1.ReplaceStoreResponse]
-	verifyCluster  *connect.Client[v1.VerifyClusterRequest, v1.VerifyClusterResponse]
-	getClock       *connect.Client[v1.GetClockRequest, v1.GetClockResponse]
-	advanceClock   *connect.Client[v1.AdvanceClockRequest, v1.AdvanceClockResponse]
-}
-
-// GetCluster calls carillon.v1.ClusterService.GetCluster.
-func (c *clusterServiceClient) GetCluster(ctx context.Context, req *connect.Request[v1.GetClusterRequest]) (*connect.Response[v1.GetClusterResponse], error) {
-	return c.getCluster.CallUnary(ctx, req)
-}
-
-// TransferLeader calls carillon.v1.ClusterService.TransferLeader.
-func (c *clusterServiceClient) TransferLeader(ctx context.Context, req *connect.Request[v1.TransferLeaderRequest]) (*connect.Response[v1.TransferLeaderResponse], error) {
-	return c.transferLeader.CallUnary(ctx, req)
-}
-
-// DrainNode calls carillon.v1.ClusterService.DrainNode.
-func (c *clusterServiceClient) DrainNode(ctx context.Context, req *connect.Request[v1.DrainNodeRequest]) (*connect.Response[v1.DrainNodeResponse], error) {
-	return c.drainNode.CallUnary(ctx, req)
-}
-
-// UndrainNode calls carillon.v1.ClusterService.UndrainNode.
-func (c *clusterServiceClient) UndrainNode(ctx context.Context, req *connect.Request[v1.UndrainNodeRequest]) (*connect.Response[v1.UndrainNodeResponse], error) {
-	return c.undrainNode.CallUnary(ctx, req)
-}
-
-// RemoveNode calls carillon.v1.ClusterService.RemoveNode.
-func (c *clusterServiceClient) RemoveNode(ctx context.Context, req *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error) {
-	return c.removeNode.CallUnary(ctx, req)
-}
-
-// ReplaceStore calls carillon.v1.ClusterService.ReplaceStore.
-func (c *clusterServiceClient) ReplaceStore(ctx context.Context, req *connect.Request[v1.ReplaceStoreRequest]) (*connect.Response[v1.ReplaceStoreResponse], error) {
-	return c.replaceStore.CallUnary(ctx, req)
-}
-
-// VerifyCluster calls carillon.v1.ClusterService.VerifyCluster.
-func (c *clusterServiceClient) VerifyCluster(ctx context.Context, req *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error) {
-	return c.verifyCluster.CallUnary(ctx, req)
-}
-
-// GetClock calls carillon.v1.ClusterService.GetClock.
-func (c *clusterServiceClient) GetClock(ctx context.Context, req *connect.Request[v1.GetClockRequest]) (*connect.Response[v1.GetClockResponse], error) {
-	return c.getClock.CallUnary(ctx, req)
-}
-
-// AdvanceClock calls carillon.v1.ClusterService.AdvanceClock.
-func (c *clusterServiceClient) AdvanceClock(ctx context.Context, req *connect.Request[v1.AdvanceClockRequest]) (*connect.Response[v1.AdvanceClockResponse], error) {
-	return c.advanceClock.CallUnary(ctx, req)
+// NewClusterServiceClient constructs a client for the carillon.v1.ClusterService service. Multiple
+// service clients may share a single connect.Client.
+func NewClusterServiceClient(client *connect.Client) ClusterServiceClient {
+	return &clusterServiceClient{client: client}
 }
 
 // ClusterServiceHandler is an implementation of the carillon.v1.ClusterService service.
 type ClusterServiceHandler interface {
 	// GetCluster returns the nodes, shards, leaders, backlog and alarms as the responding node sees them. It fails with
 	// unavailable only if that node has no information about the cluster yet.
-	GetCluster(context.Context, *connect.Request[v1.GetClusterRequest]) (*connect.Response[v1.GetClusterResponse], error)
+	GetCluster(context.Context, *v1.GetClusterRequest) (*v1.GetClusterResponse, error)
 	// TransferLeader moves the leadership of shards to another node. It waits for the transfers and reports the result of
 	// each. A shard that the target already leads is not an error.
 	//
 	// It fails with invalid_argument, with not_found for an unknown node or shard, or with failed_precondition on a
 	// single-node cluster.
-	TransferLeader(context.Context, *connect.Request[v1.TransferLeaderRequest]) (*connect.Response[v1.TransferLeaderResponse], error)
+	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
 	// DrainNode stops assigning replicas and leaderships to a node, and moves the ones it has to other nodes where
 	// possible. It returns the progress; call it again until done is set.
 	//
 	// It fails with not_found, or with failed_precondition if no other node could take over.
-	DrainNode(context.Context, *connect.Request[v1.DrainNodeRequest]) (*connect.Response[v1.DrainNodeResponse], error)
+	DrainNode(context.Context, *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error)
 	// UndrainNode cancels a drain, so that the node receives replicas and leaderships again. It fails with not_found, or
 	// with failed_precondition if the node's store was declared gone.
-	UndrainNode(context.Context, *connect.Request[v1.UndrainNodeRequest]) (*connect.Response[v1.UndrainNodeResponse], error)
+	UndrainNode(context.Context, *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error)
 	// RemoveNode permanently removes a node from the cluster. Its store is declared gone, it loses its vote in the
 	// control plane, and its replicas are rebuilt on other nodes that can take them. It returns the progress; call it
 	// again until done is set.
 	//
 	// It fails with not_found. It fails with failed_precondition if the node is running and not drained, or if a shard or
 	// the control plane would lose its quorum. Any node can serve the call, including the one that is removed.
-	RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error)
+	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
 	// ReplaceStore declares a node's store permanently lost, so that its replicas are rebuilt on other nodes now instead
 	// of after it has been unreachable for five minutes. The store can never rejoin, but the node can, with an empty data
 	// directory. It returns the progress; call it again until done is set.
 	//
 	// It fails with not_found, or with failed_precondition if the store is still running or a shard would lose its
 	// quorum.
-	ReplaceStore(context.Context, *connect.Request[v1.ReplaceStoreRequest]) (*connect.Response[v1.ReplaceStoreResponse], error)
+	ReplaceStore(context.Context, *v1.ReplaceStoreRequest) (*v1.ReplaceStoreResponse, error)
 	// VerifyCluster checks the consistency of the stored data. All replicas of a shard hash their rows at the same log
 	// index and check the state's invariants, and the results are compared. It changes nothing, and reports problems in
 	// the response rather than as an error. A shard with millions of rows takes minutes, so verify a few shards per call.
 	// The call lasts as long as the replicas make progress, and their checks end soon after the caller stops waiting.
 	//
 	// It fails with not_found for an unknown shard.
-	VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error)
+	VerifyCluster(context.Context, *v1.VerifyClusterRequest) (*v1.VerifyClusterResponse, error)
 	// GetClock returns the time by which the responding node schedules jobs and timestamps log entries.
-	GetClock(context.Context, *connect.Request[v1.GetClockRequest]) (*connect.Response[v1.GetClockResponse], error)
+	GetClock(context.Context, *v1.GetClockRequest) (*v1.GetClockResponse, error)
 	// AdvanceClock moves a virtual clock forward, for tests. The clock stops at each due time on the way, so occurrences
 	// fire in order and with the timestamps they would have had. The call returns when everything due by the goal has
 	// become ready or has ended. It does not wait for workers, so a lease that expires on the way is lost.
@@ -292,131 +225,247 @@ type ClusterServiceHandler interface {
 	//
 	// It fails with invalid_argument, or with failed_precondition if the server has no virtual clock or the goal is in
 	// the past.
-	AdvanceClock(context.Context, *connect.Request[v1.AdvanceClockRequest]) (*connect.Response[v1.AdvanceClockResponse], error)
+	AdvanceClock(context.Context, *v1.AdvanceClockRequest) (*v1.AdvanceClockResponse, error)
 }
 
-// NewClusterServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	clusterServiceMethods := v1.File_carillon_v1_cluster_service_proto.Services().ByName("ClusterService").Methods()
-	clusterServiceGetClusterHandler := connect.NewUnaryHandler(
-		ClusterServiceGetClusterProcedure,
-		svc.GetCluster,
-		connect.WithSchema(clusterServiceMethods.ByName("GetCluster")),
-		connect.WithHandlerOptions(opts...),
+// RegisterClusterServiceHandler registers svc as the carillon.v1.ClusterService implementation on
+// server.
+func RegisterClusterServiceHandler(server *connect.Server, svc ClusterServiceHandler) {
+	adapter := clusterServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: clusterServiceGetClusterSpec(), Handler: adapter.getCluster},
+		connect.Method{Spec: clusterServiceTransferLeaderSpec(), Handler: adapter.transferLeader},
+		connect.Method{Spec: clusterServiceDrainNodeSpec(), Handler: adapter.drainNode},
+		connect.Method{Spec: clusterServiceUndrainNodeSpec(), Handler: adapter.undrainNode},
+		connect.Method{Spec: clusterServiceRemoveNodeSpec(), Handler: adapter.removeNode},
+		connect.Method{Spec: clusterServiceReplaceStoreSpec(), Handler: adapter.replaceStore},
+		connect.Method{Spec: clusterServiceVerifyClusterSpec(), Handler: adapter.verifyCluster},
+		connect.Method{Spec: clusterServiceGetClockSpec(), Handler: adapter.getClock},
+		connect.Method{Spec: clusterServiceAdvanceClockSpec(), Handler: adapter.advanceClock},
 	)
-	clusterServiceTransferLeaderHandler := connect.NewUnaryHandler(
-		ClusterServiceTransferLeaderProcedure,
-		svc.TransferLeader,
-		connect.WithSchema(clusterServiceMethods.ByName("TransferLeader")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceDrainNodeHandler := connect.NewUnaryHandler(
-		ClusterServiceDrainNodeProcedure,
-		svc.DrainNode,
-		connect.WithSchema(clusterServiceMethods.ByName("DrainNode")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceUndrainNodeHandler := connect.NewUnaryHandler(
-		ClusterServiceUndrainNodeProcedure,
-		svc.UndrainNode,
-		connect.WithSchema(clusterServiceMethods.ByName("UndrainNode")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceRemoveNodeHandler := connect.NewUnaryHandler(
-		ClusterServiceRemoveNodeProcedure,
-		svc.RemoveNode,
-		connect.WithSchema(clusterServiceMethods.ByName("RemoveNode")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceReplaceStoreHandler := connect.NewUnaryHandler(
-		ClusterServiceReplaceStoreProcedure,
-		svc.ReplaceStore,
-		connect.WithSchema(clusterServiceMethods.ByName("ReplaceStore")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceVerifyClusterHandler := connect.NewUnaryHandler(
-		ClusterServiceVerifyClusterProcedure,
-		svc.VerifyCluster,
-		connect.WithSchema(clusterServiceMethods.ByName("VerifyCluster")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceGetClockHandler := connect.NewUnaryHandler(
-		ClusterServiceGetClockProcedure,
-		svc.GetClock,
-		connect.WithSchema(clusterServiceMethods.ByName("GetClock")),
-		connect.WithHandlerOptions(opts...),
-	)
-	clusterServiceAdvanceClockHandler := connect.NewUnaryHandler(
-		ClusterServiceAdvanceClockProcedure,
-		svc.AdvanceClock,
-		connect.WithSchema(clusterServiceMethods.ByName("AdvanceClock")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.ClusterService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ClusterServiceGetClusterProcedure:
-			clusterServiceGetClusterHandler.ServeHTTP(w, r)
-		case ClusterServiceTransferLeaderProcedure:
-			clusterServiceTransferLeaderHandler.ServeHTTP(w, r)
-		case ClusterServiceDrainNodeProcedure:
-			clusterServiceDrainNodeHandler.ServeHTTP(w, r)
-		case ClusterServiceUndrainNodeProcedure:
-			clusterServiceUndrainNodeHandler.ServeHTTP(w, r)
-		case ClusterServiceRemoveNodeProcedure:
-			clusterServiceRemoveNodeHandler.ServeHTTP(w, r)
-		case ClusterServiceReplaceStoreProcedure:
-			clusterServiceReplaceStoreHandler.ServeHTTP(w, r)
-		case ClusterServiceVerifyClusterProcedure:
-			clusterServiceVerifyClusterHandler.ServeHTTP(w, r)
-		case ClusterServiceGetClockProcedure:
-			clusterServiceGetClockHandler.ServeHTTP(w, r)
-		case ClusterServiceAdvanceClockProcedure:
-			clusterServiceAdvanceClockHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedClusterServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedClusterServiceHandler struct{}
 
-func (UnimplementedClusterServiceHandler) GetCluster(context.Context, *connect.Request[v1.GetClusterRequest]) (*connect.Response[v1.GetClusterResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.GetCluster is not implemented"))
+func (UnimplementedClusterServiceHandler) GetCluster(context.Context, *v1.GetClusterRequest) (*v1.GetClusterResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.GetCluster is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) TransferLeader(context.Context, *connect.Request[v1.TransferLeaderRequest]) (*connect.Response[v1.TransferLeaderResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.TransferLeader is not implemented"))
+func (UnimplementedClusterServiceHandler) TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.TransferLeader is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) DrainNode(context.Context, *connect.Request[v1.DrainNodeRequest]) (*connect.Response[v1.DrainNodeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.DrainNode is not implemented"))
+func (UnimplementedClusterServiceHandler) DrainNode(context.Context, *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.DrainNode is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) UndrainNode(context.Context, *connect.Request[v1.UndrainNodeRequest]) (*connect.Response[v1.UndrainNodeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.UndrainNode is not implemented"))
+func (UnimplementedClusterServiceHandler) UndrainNode(context.Context, *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.UndrainNode is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) RemoveNode(context.Context, *connect.Request[v1.RemoveNodeRequest]) (*connect.Response[v1.RemoveNodeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.RemoveNode is not implemented"))
+func (UnimplementedClusterServiceHandler) RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.RemoveNode is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) ReplaceStore(context.Context, *connect.Request[v1.ReplaceStoreRequest]) (*connect.Response[v1.ReplaceStoreResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.ReplaceStore is not implemented"))
+func (UnimplementedClusterServiceHandler) ReplaceStore(context.Context, *v1.ReplaceStoreRequest) (*v1.ReplaceStoreResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.ReplaceStore is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) VerifyCluster(context.Context, *connect.Request[v1.VerifyClusterRequest]) (*connect.Response[v1.VerifyClusterResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.VerifyCluster is not implemented"))
+func (UnimplementedClusterServiceHandler) VerifyCluster(context.Context, *v1.VerifyClusterRequest) (*v1.VerifyClusterResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.VerifyCluster is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) GetClock(context.Context, *connect.Request[v1.GetClockRequest]) (*connect.Response[v1.GetClockResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.GetClock is not implemented"))
+func (UnimplementedClusterServiceHandler) GetClock(context.Context, *v1.GetClockRequest) (*v1.GetClockResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.GetClock is not implemented")
 }
 
-func (UnimplementedClusterServiceHandler) AdvanceClock(context.Context, *connect.Request[v1.AdvanceClockRequest]) (*connect.Response[v1.AdvanceClockResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ClusterService.AdvanceClock is not implemented"))
+func (UnimplementedClusterServiceHandler) AdvanceClock(context.Context, *v1.AdvanceClockRequest) (*v1.AdvanceClockResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ClusterService.AdvanceClock is not implemented")
+}
+
+type clusterServiceClient struct {
+	client *connect.Client
+}
+
+func (c *clusterServiceClient) GetCluster(ctx context.Context, req *v1.GetClusterRequest) (*v1.GetClusterResponse, error) {
+	var res v1.GetClusterResponse
+	if err := c.client.CallUnary(ctx, clusterServiceGetClusterSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) TransferLeader(ctx context.Context, req *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
+	var res v1.TransferLeaderResponse
+	if err := c.client.CallUnary(ctx, clusterServiceTransferLeaderSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) DrainNode(ctx context.Context, req *v1.DrainNodeRequest) (*v1.DrainNodeResponse, error) {
+	var res v1.DrainNodeResponse
+	if err := c.client.CallUnary(ctx, clusterServiceDrainNodeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) UndrainNode(ctx context.Context, req *v1.UndrainNodeRequest) (*v1.UndrainNodeResponse, error) {
+	var res v1.UndrainNodeResponse
+	if err := c.client.CallUnary(ctx, clusterServiceUndrainNodeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) RemoveNode(ctx context.Context, req *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
+	var res v1.RemoveNodeResponse
+	if err := c.client.CallUnary(ctx, clusterServiceRemoveNodeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ReplaceStore(ctx context.Context, req *v1.ReplaceStoreRequest) (*v1.ReplaceStoreResponse, error) {
+	var res v1.ReplaceStoreResponse
+	if err := c.client.CallUnary(ctx, clusterServiceReplaceStoreSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) VerifyCluster(ctx context.Context, req *v1.VerifyClusterRequest) (*v1.VerifyClusterResponse, error) {
+	var res v1.VerifyClusterResponse
+	if err := c.client.CallUnary(ctx, clusterServiceVerifyClusterSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) GetClock(ctx context.Context, req *v1.GetClockRequest) (*v1.GetClockResponse, error) {
+	var res v1.GetClockResponse
+	if err := c.client.CallUnary(ctx, clusterServiceGetClockSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) AdvanceClock(ctx context.Context, req *v1.AdvanceClockRequest) (*v1.AdvanceClockResponse, error) {
+	var res v1.AdvanceClockResponse
+	if err := c.client.CallUnary(ctx, clusterServiceAdvanceClockSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type clusterServiceHandler struct{ svc ClusterServiceHandler }
+
+func (h clusterServiceHandler) getCluster(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetClusterRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetCluster(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) transferLeader(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.TransferLeaderRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.TransferLeader(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) drainNode(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DrainNodeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DrainNode(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) undrainNode(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UndrainNodeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UndrainNode(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) removeNode(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RemoveNodeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RemoveNode(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) replaceStore(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReplaceStoreRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReplaceStore(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) verifyCluster(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.VerifyClusterRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.VerifyCluster(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) getClock(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetClockRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetClock(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) advanceClock(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AdvanceClockRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AdvanceClock(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,292 +5,329 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// EventServiceName is the fully-qualified name of the EventService service.
 	EventServiceName = "carillon.v1.EventService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// EventServiceReadEventsProcedure is the fully-qualified name of the EventService's ReadEvents RPC.
+	// EventServiceReadEventsProcedure is the procedure name of the EventService's ReadEvents RPC.
 	EventServiceReadEventsProcedure = "/carillon.v1.EventService/ReadEvents"
-	// EventServiceCreateEventConsumerProcedure is the fully-qualified name of the EventService's
+	// EventServiceCreateEventConsumerProcedure is the procedure name of the EventService's
 	// CreateEventConsumer RPC.
 	EventServiceCreateEventConsumerProcedure = "/carillon.v1.EventService/CreateEventConsumer"
-	// EventServiceGetEventConsumerProcedure is the fully-qualified name of the EventService's
+	// EventServiceGetEventConsumerProcedure is the procedure name of the EventService's
 	// GetEventConsumer RPC.
 	EventServiceGetEventConsumerProcedure = "/carillon.v1.EventService/GetEventConsumer"
-	// EventServiceListEventConsumersProcedure is the fully-qualified name of the EventService's
+	// EventServiceListEventConsumersProcedure is the procedure name of the EventService's
 	// ListEventConsumers RPC.
 	EventServiceListEventConsumersProcedure = "/carillon.v1.EventService/ListEventConsumers"
-	// EventServiceCommitEventConsumerProcedure is the fully-qualified name of the EventService's
+	// EventServiceCommitEventConsumerProcedure is the procedure name of the EventService's
 	// CommitEventConsumer RPC.
 	EventServiceCommitEventConsumerProcedure = "/carillon.v1.EventService/CommitEventConsumer"
-	// EventServiceResetEventConsumerProcedure is the fully-qualified name of the EventService's
+	// EventServiceResetEventConsumerProcedure is the procedure name of the EventService's
 	// ResetEventConsumer RPC.
 	EventServiceResetEventConsumerProcedure = "/carillon.v1.EventService/ResetEventConsumer"
-	// EventServiceDeleteEventConsumerProcedure is the fully-qualified name of the EventService's
+	// EventServiceDeleteEventConsumerProcedure is the procedure name of the EventService's
 	// DeleteEventConsumer RPC.
 	EventServiceDeleteEventConsumerProcedure = "/carillon.v1.EventService/DeleteEventConsumer"
+)
+
+var (
+	eventServiceReadEventsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("ReadEvents"),
+			Procedure:  EventServiceReadEventsProcedure,
+		}
+	})
+	eventServiceCreateEventConsumerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("CreateEventConsumer"),
+			Procedure:  EventServiceCreateEventConsumerProcedure,
+		}
+	})
+	eventServiceGetEventConsumerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("GetEventConsumer"),
+			Procedure:  EventServiceGetEventConsumerProcedure,
+		}
+	})
+	eventServiceListEventConsumersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("ListEventConsumers"),
+			Procedure:  EventServiceListEventConsumersProcedure,
+		}
+	})
+	eventServiceCommitEventConsumerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("CommitEventConsumer"),
+			Procedure:  EventServiceCommitEventConsumerProcedure,
+		}
+	})
+	eventServiceResetEventConsumerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("ResetEventConsumer"),
+			Procedure:  EventServiceResetEventConsumerProcedure,
+		}
+	})
+	eventServiceDeleteEventConsumerSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods().ByName("DeleteEventConsumer"),
+			Procedure:  EventServiceDeleteEventConsumerProcedure,
+		}
+	})
 )
 
 // EventServiceClient is a client for the carillon.v1.EventService service.
 type EventServiceClient interface {
 	// ReadEvents returns the next events that match a filter, and waits for some if there are none.
-	ReadEvents(context.Context, *connect.Request[v1.ReadEventsRequest]) (*connect.Response[v1.ReadEventsResponse], error)
+	ReadEvents(context.Context, *v1.ReadEventsRequest) (*v1.ReadEventsResponse, error)
 	// CreateEventConsumer creates a named consumer. It returns the existing one if that has the same filter.
-	CreateEventConsumer(context.Context, *connect.Request[v1.CreateEventConsumerRequest]) (*connect.Response[v1.CreateEventConsumerResponse], error)
+	CreateEventConsumer(context.Context, *v1.CreateEventConsumerRequest) (*v1.CreateEventConsumerResponse, error)
 	// GetEventConsumer returns a consumer with its checkpoint and lag.
-	GetEventConsumer(context.Context, *connect.Request[v1.GetEventConsumerRequest]) (*connect.Response[v1.GetEventConsumerResponse], error)
+	GetEventConsumer(context.Context, *v1.GetEventConsumerRequest) (*v1.GetEventConsumerResponse, error)
 	// ListEventConsumers lists the consumers that the caller may see, ordered by name.
-	ListEventConsumers(context.Context, *connect.Request[v1.ListEventConsumersRequest]) (*connect.Response[v1.ListEventConsumersResponse], error)
+	ListEventConsumers(context.Context, *v1.ListEventConsumersRequest) (*v1.ListEventConsumersResponse, error)
 	// CommitEventConsumer moves a consumer's checkpoint to a cursor.
-	CommitEventConsumer(context.Context, *connect.Request[v1.CommitEventConsumerRequest]) (*connect.Response[v1.CommitEventConsumerResponse], error)
+	CommitEventConsumer(context.Context, *v1.CommitEventConsumerRequest) (*v1.CommitEventConsumerResponse, error)
 	// ResetEventConsumer moves a consumer's checkpoint to a time, to replay or skip events.
-	ResetEventConsumer(context.Context, *connect.Request[v1.ResetEventConsumerRequest]) (*connect.Response[v1.ResetEventConsumerResponse], error)
+	ResetEventConsumer(context.Context, *v1.ResetEventConsumerRequest) (*v1.ResetEventConsumerResponse, error)
 	// DeleteEventConsumer deletes a consumer.
-	DeleteEventConsumer(context.Context, *connect.Request[v1.DeleteEventConsumerRequest]) (*connect.Response[v1.DeleteEventConsumerResponse], error)
+	DeleteEventConsumer(context.Context, *v1.DeleteEventConsumerRequest) (*v1.DeleteEventConsumerResponse, error)
 }
 
-// NewEventServiceClient constructs a client for the carillon.v1.EventService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewEventServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) EventServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	eventServiceMethods := v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods()
-	return &eventServiceClient{
-		readEvents: connect.NewClient[v1.ReadEventsRequest, v1.ReadEventsResponse](
-			httpClient,
-			baseURL+EventServiceReadEventsProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("ReadEvents")),
-			connect.WithClientOptions(opts...),
-		),
-		createEventConsumer: connect.NewClient[v1.CreateEventConsumerRequest, v1.CreateEventConsumerResponse](
-			httpClient,
-			baseURL+EventServiceCreateEventConsumerProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("CreateEventConsumer")),
-			connect.WithClientOptions(opts...),
-		),
-		getEventConsumer: connect.NewClient[v1.GetEventConsumerRequest, v1.GetEventConsumerResponse](
-			httpClient,
-			baseURL+EventServiceGetEventConsumerProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("GetEventConsumer")),
-			connect.WithClientOptions(opts...),
-		),
-		listEventConsumers: connect.NewClient[v1.ListEventConsumersRequest, v1.ListEventConsumersResponse](
-			httpClient,
-			baseURL+EventServiceListEventConsumersProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("ListEventConsumers")),
-			connect.WithClientOptions(opts...),
-		),
-		commitEventConsumer: connect.NewClient[v1.CommitEventConsumerRequest, v1.CommitEventConsumerResponse](
-			httpClient,
-			baseURL+EventServiceCommitEventConsumerProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("CommitEventConsumer")),
-			connect.WithClientOptions(opts...),
-		),
-		resetEventConsumer: connect.NewClient[v1.ResetEventConsumerRequest, v1.ResetEventConsumerResponse](
-			httpClient,
-			baseURL+EventServiceResetEventConsumerProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("ResetEventConsumer")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteEventConsumer: connect.NewClient[v1.DeleteEventConsumerRequest, v1.DeleteEventConsumerResponse](
-			httpClient,
-			baseURL+EventServiceDeleteEventConsumerProcedure,
-			connect.WithSchema(eventServiceMethods.ByName("DeleteEventConsumer")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// eventServiceClient implements EventServiceClient.
-type eventServiceClient struct {
-	readEvents          *connect.Client[v1.ReadEventsRequest, v1.ReadEventsResponse]
-	createEventConsumer *connect.Client[v1.CreateEventConsumerRequest, v1.CreateEventConsumerResponse]
-	getEventConsumer    *connect.Client[v1.GetEventConsumerRequest, v1.GetEventConsumerResponse]
-	listEventConsumers  *connect.Client[v1.ListEventConsumersRequest, v1.ListEventConsumersResponse]
-	commitEventConsumer *connect.Client[v1.CommitEventConsumerRequest, v1.CommitEventConsumerResponse]
-	resetEventConsumer  *connect.Client[v1.ResetEventConsumerRequest, v1.ResetEventConsumerResponse]
-	deleteEventConsumer *connect.Client[v1.DeleteEventConsumerRequest, v1.DeleteEventConsumerResponse]
-}
-
-// ReadEvents calls carillon.v1.EventService.ReadEvents.
-func (c *eventServiceClient) ReadEvents(ctx context.Context, req *connect.Request[v1.ReadEventsRequest]) (*connect.Response[v1.ReadEventsResponse], error) {
-	return c.readEvents.CallUnary(ctx, req)
-}
-
-// CreateEventConsumer calls carillon.v1.EventService.CreateEventConsumer.
-func (c *eventServiceClient) CreateEventConsumer(ctx context.Context, req *connect.Request[v1.CreateEventConsumerRequest]) (*connect.Response[v1.CreateEventConsumerResponse], error) {
-	return c.createEventConsumer.CallUnary(ctx, req)
-}
-
-// GetEventConsumer calls carillon.v1.EventService.GetEventConsumer.
-func (c *eventServiceClient) GetEventConsumer(ctx context.Context, req *connect.Request[v1.GetEventConsumerRequest]) (*connect.Response[v1.GetEventConsumerResponse], error) {
-	return c.getEventConsumer.CallUnary(ctx, req)
-}
-
-// ListEventConsumers calls carillon.v1.EventService.ListEventConsumers.
-func (c *eventServiceClient) ListEventConsumers(ctx context.Context, req *connect.Request[v1.ListEventConsumersRequest]) (*connect.Response[v1.ListEventConsumersResponse], error) {
-	return c.listEventConsumers.CallUnary(ctx, req)
-}
-
-// CommitEventConsumer calls carillon.v1.EventService.CommitEventConsumer.
-func (c *eventServiceClient) CommitEventConsumer(ctx context.Context, req *connect.Request[v1.CommitEventConsumerRequest]) (*connect.Response[v1.CommitEventConsumerResponse], error) {
-	return c.commitEventConsumer.CallUnary(ctx, req)
-}
-
-// ResetEventConsumer calls carillon.v1.EventService.ResetEventConsumer.
-func (c *eventServiceClient) ResetEventConsumer(ctx context.Context, req *connect.Request[v1.ResetEventConsumerRequest]) (*connect.Response[v1.ResetEventConsumerResponse], error) {
-	return c.resetEventConsumer.CallUnary(ctx, req)
-}
-
-// DeleteEventConsumer calls carillon.v1.EventService.DeleteEventConsumer.
-func (c *eventServiceClient) DeleteEventConsumer(ctx context.Context, req *connect.Request[v1.DeleteEventConsumerRequest]) (*connect.Response[v1.DeleteEventConsumerResponse], error) {
-	return c.deleteEventConsumer.CallUnary(ctx, req)
+// NewEventServiceClient constructs a client for the carillon.v1.EventService service. Multiple
+// service clients may share a single connect.Client.
+func NewEventServiceClient(client *connect.Client) EventServiceClient {
+	return &eventServiceClient{client: client}
 }
 
 // EventServiceHandler is an implementation of the carillon.v1.EventService service.
 type EventServiceHandler interface {
 	// ReadEvents returns the next events that match a filter, and waits for some if there are none.
-	ReadEvents(context.Context, *connect.Request[v1.ReadEventsRequest]) (*connect.Response[v1.ReadEventsResponse], error)
+	ReadEvents(context.Context, *v1.ReadEventsRequest) (*v1.ReadEventsResponse, error)
 	// CreateEventConsumer creates a named consumer. It returns the existing one if that has the same filter.
-	CreateEventConsumer(context.Context, *connect.Request[v1.CreateEventConsumerRequest]) (*connect.Response[v1.CreateEventConsumerResponse], error)
+	CreateEventConsumer(context.Context, *v1.CreateEventConsumerRequest) (*v1.CreateEventConsumerResponse, error)
 	// GetEventConsumer returns a consumer with its checkpoint and lag.
-	GetEventConsumer(context.Context, *connect.Request[v1.GetEventConsumerRequest]) (*connect.Response[v1.GetEventConsumerResponse], error)
+	GetEventConsumer(context.Context, *v1.GetEventConsumerRequest) (*v1.GetEventConsumerResponse, error)
 	// ListEventConsumers lists the consumers that the caller may see, ordered by name.
-	ListEventConsumers(context.Context, *connect.Request[v1.ListEventConsumersRequest]) (*connect.Response[v1.ListEventConsumersResponse], error)
+	ListEventConsumers(context.Context, *v1.ListEventConsumersRequest) (*v1.ListEventConsumersResponse, error)
 	// CommitEventConsumer moves a consumer's checkpoint to a cursor.
-	CommitEventConsumer(context.Context, *connect.Request[v1.CommitEventConsumerRequest]) (*connect.Response[v1.CommitEventConsumerResponse], error)
+	CommitEventConsumer(context.Context, *v1.CommitEventConsumerRequest) (*v1.CommitEventConsumerResponse, error)
 	// ResetEventConsumer moves a consumer's checkpoint to a time, to replay or skip events.
-	ResetEventConsumer(context.Context, *connect.Request[v1.ResetEventConsumerRequest]) (*connect.Response[v1.ResetEventConsumerResponse], error)
+	ResetEventConsumer(context.Context, *v1.ResetEventConsumerRequest) (*v1.ResetEventConsumerResponse, error)
 	// DeleteEventConsumer deletes a consumer.
-	DeleteEventConsumer(context.Context, *connect.Request[v1.DeleteEventConsumerRequest]) (*connect.Response[v1.DeleteEventConsumerResponse], error)
+	DeleteEventConsumer(context.Context, *v1.DeleteEventConsumerRequest) (*v1.DeleteEventConsumerResponse, error)
 }
 
-// NewEventServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewEventServiceHandler(svc EventServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	eventServiceMethods := v1.File_carillon_v1_event_service_proto.Services().ByName("EventService").Methods()
-	eventServiceReadEventsHandler := connect.NewUnaryHandler(
-		EventServiceReadEventsProcedure,
-		svc.ReadEvents,
-		connect.WithSchema(eventServiceMethods.ByName("ReadEvents")),
-		connect.WithHandlerOptions(opts...),
+// RegisterEventServiceHandler registers svc as the carillon.v1.EventService implementation on
+// server.
+func RegisterEventServiceHandler(server *connect.Server, svc EventServiceHandler) {
+	adapter := eventServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: eventServiceReadEventsSpec(), Handler: adapter.readEvents},
+		connect.Method{Spec: eventServiceCreateEventConsumerSpec(), Handler: adapter.createEventConsumer},
+		connect.Method{Spec: eventServiceGetEventConsumerSpec(), Handler: adapter.getEventConsumer},
+		connect.Method{Spec: eventServiceListEventConsumersSpec(), Handler: adapter.listEventConsumers},
+		connect.Method{Spec: eventServiceCommitEventConsumerSpec(), Handler: adapter.commitEventConsumer},
+		connect.Method{Spec: eventServiceResetEventConsumerSpec(), Handler: adapter.resetEventConsumer},
+		connect.Method{Spec: eventServiceDeleteEventConsumerSpec(), Handler: adapter.deleteEventConsumer},
 	)
-	eventServiceCreateEventConsumerHandler := connect.NewUnaryHandler(
-		EventServiceCreateEventConsumerProcedure,
-		svc.CreateEventConsumer,
-		connect.WithSchema(eventServiceMethods.ByName("CreateEventConsumer")),
-		connect.WithHandlerOptions(opts...),
-	)
-	eventServiceGetEventConsumerHandler := connect.NewUnaryHandler(
-		EventServiceGetEventConsumerProcedure,
-		svc.GetEventConsumer,
-		connect.WithSchema(eventServiceMethods.ByName("GetEventConsumer")),
-		connect.WithHandlerOptions(opts...),
-	)
-	eventServiceListEventConsumersHandler := connect.NewUnaryHandler(
-		EventServiceListEventConsumersProcedure,
-		svc.ListEventConsumers,
-		connect.WithSchema(eventServiceMethods.ByName("ListEventConsumers")),
-		connect.WithHandlerOptions(opts...),
-	)
-	eventServiceCommitEventConsumerHandler := connect.NewUnaryHandler(
-		EventServiceCommitEventConsumerProcedure,
-		svc.CommitEventConsumer,
-		connect.WithSchema(eventServiceMethods.ByName("CommitEventConsumer")),
-		connect.WithHandlerOptions(opts...),
-	)
-	eventServiceResetEventConsumerHandler := connect.NewUnaryHandler(
-		EventServiceResetEventConsumerProcedure,
-		svc.ResetEventConsumer,
-		connect.WithSchema(eventServiceMethods.ByName("ResetEventConsumer")),
-		connect.WithHandlerOptions(opts...),
-	)
-	eventServiceDeleteEventConsumerHandler := connect.NewUnaryHandler(
-		EventServiceDeleteEventConsumerProcedure,
-		svc.DeleteEventConsumer,
-		connect.WithSchema(eventServiceMethods.ByName("DeleteEventConsumer")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.EventService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case EventServiceReadEventsProcedure:
-			eventServiceReadEventsHandler.ServeHTTP(w, r)
-		case EventServiceCreateEventConsumerProcedure:
-			eventServiceCreateEventConsumerHandler.ServeHTTP(w, r)
-		case EventServiceGetEventConsumerProcedure:
-			eventServiceGetEventConsumerHandler.ServeHTTP(w, r)
-		case EventServiceListEventConsumersProcedure:
-			eventServiceListEventConsumersHandler.ServeHTTP(w, r)
-		case EventServiceCommitEventConsumerProcedure:
-			eventServiceCommitEventConsumerHandler.ServeHTTP(w, r)
-		case EventServiceResetEventConsumerProcedure:
-			eventServiceResetEventConsumerHandler.ServeHTTP(w, r)
-		case EventServiceDeleteEventConsumerProcedure:
-			eventServiceDeleteEventConsumerHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedEventServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedEventServiceHandler struct{}
 
-func (UnimplementedEventServiceHandler) ReadEvents(context.Context, *connect.Request[v1.ReadEventsRequest]) (*connect.Response[v1.ReadEventsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.ReadEvents is not implemented"))
+func (UnimplementedEventServiceHandler) ReadEvents(context.Context, *v1.ReadEventsRequest) (*v1.ReadEventsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.ReadEvents is not implemented")
 }
 
-func (UnimplementedEventServiceHandler) CreateEventConsumer(context.Context, *connect.Request[v1.CreateEventConsumerRequest]) (*connect.Response[v1.CreateEventConsumerResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.CreateEventConsumer is not implemented"))
+func (UnimplementedEventServiceHandler) CreateEventConsumer(context.Context, *v1.CreateEventConsumerRequest) (*v1.CreateEventConsumerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.CreateEventConsumer is not implemented")
 }
 
-func (UnimplementedEventServiceHandler) GetEventConsumer(context.Context, *connect.Request[v1.GetEventConsumerRequest]) (*connect.Response[v1.GetEventConsumerResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.GetEventConsumer is not implemented"))
+func (UnimplementedEventServiceHandler) GetEventConsumer(context.Context, *v1.GetEventConsumerRequest) (*v1.GetEventConsumerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.GetEventConsumer is not implemented")
 }
 
-func (UnimplementedEventServiceHandler) ListEventConsumers(context.Context, *connect.Request[v1.ListEventConsumersRequest]) (*connect.Response[v1.ListEventConsumersResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.ListEventConsumers is not implemented"))
+func (UnimplementedEventServiceHandler) ListEventConsumers(context.Context, *v1.ListEventConsumersRequest) (*v1.ListEventConsumersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.ListEventConsumers is not implemented")
 }
 
-func (UnimplementedEventServiceHandler) CommitEventConsumer(context.Context, *connect.Request[v1.CommitEventConsumerRequest]) (*connect.Response[v1.CommitEventConsumerResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.CommitEventConsumer is not implemented"))
+func (UnimplementedEventServiceHandler) CommitEventConsumer(context.Context, *v1.CommitEventConsumerRequest) (*v1.CommitEventConsumerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.CommitEventConsumer is not implemented")
 }
 
-func (UnimplementedEventServiceHandler) ResetEventConsumer(context.Context, *connect.Request[v1.ResetEventConsumerRequest]) (*connect.Response[v1.ResetEventConsumerResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.ResetEventConsumer is not implemented"))
+func (UnimplementedEventServiceHandler) ResetEventConsumer(context.Context, *v1.ResetEventConsumerRequest) (*v1.ResetEventConsumerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.ResetEventConsumer is not implemented")
 }
 
-func (UnimplementedEventServiceHandler) DeleteEventConsumer(context.Context, *connect.Request[v1.DeleteEventConsumerRequest]) (*connect.Response[v1.DeleteEventConsumerResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.EventService.DeleteEventConsumer is not implemented"))
+func (UnimplementedEventServiceHandler) DeleteEventConsumer(context.Context, *v1.DeleteEventConsumerRequest) (*v1.DeleteEventConsumerResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.EventService.DeleteEventConsumer is not implemented")
+}
+
+type eventServiceClient struct {
+	client *connect.Client
+}
+
+func (c *eventServiceClient) ReadEvents(ctx context.Context, req *v1.ReadEventsRequest) (*v1.ReadEventsResponse, error) {
+	var res v1.ReadEventsResponse
+	if err := c.client.CallUnary(ctx, eventServiceReadEventsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *eventServiceClient) CreateEventConsumer(ctx context.Context, req *v1.CreateEventConsumerRequest) (*v1.CreateEventConsumerResponse, error) {
+	var res v1.CreateEventConsumerResponse
+	if err := c.client.CallUnary(ctx, eventServiceCreateEventConsumerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *eventServiceClient) GetEventConsumer(ctx context.Context, req *v1.GetEventConsumerRequest) (*v1.GetEventConsumerResponse, error) {
+	var res v1.GetEventConsumerResponse
+	if err := c.client.CallUnary(ctx, eventServiceGetEventConsumerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *eventServiceClient) ListEventConsumers(ctx context.Context, req *v1.ListEventConsumersRequest) (*v1.ListEventConsumersResponse, error) {
+	var res v1.ListEventConsumersResponse
+	if err := c.client.CallUnary(ctx, eventServiceListEventConsumersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *eventServiceClient) CommitEventConsumer(ctx context.Context, req *v1.CommitEventConsumerRequest) (*v1.CommitEventConsumerResponse, error) {
+	var res v1.CommitEventConsumerResponse
+	if err := c.client.CallUnary(ctx, eventServiceCommitEventConsumerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *eventServiceClient) ResetEventConsumer(ctx context.Context, req *v1.ResetEventConsumerRequest) (*v1.ResetEventConsumerResponse, error) {
+	var res v1.ResetEventConsumerResponse
+	if err := c.client.CallUnary(ctx, eventServiceResetEventConsumerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *eventServiceClient) DeleteEventConsumer(ctx context.Context, req *v1.DeleteEventConsumerRequest) (*v1.DeleteEventConsumerResponse, error) {
+	var res v1.DeleteEventConsumerResponse
+	if err := c.client.CallUnary(ctx, eventServiceDeleteEventConsumerSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type eventServiceHandler struct{ svc EventServiceHandler }
+
+func (h eventServiceHandler) readEvents(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReadEventsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReadEvents(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h eventServiceHandler) createEventConsumer(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreateEventConsumerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateEventConsumer(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h eventServiceHandler) getEventConsumer(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetEventConsumerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetEventConsumer(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h eventServiceHandler) listEventConsumers(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListEventConsumersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListEventConsumers(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h eventServiceHandler) commitEventConsumer(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CommitEventConsumerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CommitEventConsumer(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h eventServiceHandler) resetEventConsumer(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ResetEventConsumerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResetEventConsumer(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h eventServiceHandler) deleteEventConsumer(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteEventConsumerRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteEventConsumer(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

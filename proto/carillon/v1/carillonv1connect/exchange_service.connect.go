@@ -5,37 +5,37 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ExchangeServiceName is the fully-qualified name of the ExchangeService service.
 	ExchangeServiceName = "carillon.v1.ExchangeService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ExchangeServiceExchangeProcedure is the fully-qualified name of the ExchangeService's Exchange
-	// RPC.
+	// ExchangeServiceExchangeProcedure is the procedure name of the ExchangeService's Exchange RPC.
 	ExchangeServiceExchangeProcedure = "/carillon.v1.ExchangeService/Exchange"
+)
+
+var (
+	exchangeServiceExchangeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_exchange_service_proto.Services().ByName("ExchangeService").Methods().ByName("Exchange"),
+			Procedure:  ExchangeServiceExchangeProcedure,
+		}
+	})
 )
 
 // ExchangeServiceClient is a client for the carillon.v1.ExchangeService service.
@@ -46,37 +46,13 @@ type ExchangeServiceClient interface {
 	//
 	//   POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
 	//     "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
-	Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error)
+	Exchange(context.Context, *v1.ExchangeRequest) (*v1.ExchangeResponse, error)
 }
 
-// NewExchangeServiceClient constructs a client for the carillon.v1.ExchangeService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewExchangeServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ExchangeServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	exchangeServiceMethods := v1.File_carillon_v1_exchange_service_proto.Services().ByName("ExchangeService").Methods()
-	return &exchangeServiceClient{
-		exchange: connect.NewClient[v1.ExchangeRequest, v1.ExchangeResponse](
-			httpClient,
-			baseURL+ExchangeServiceExchangeProcedure,
-			connect.WithSchema(exchangeServiceMethods.ByName("Exchange")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// exchangeServiceClient implements ExchangeServiceClient.
-type exchangeServiceClient struct {
-	exchange *connect.Client[v1.ExchangeRequest, v1.ExchangeResponse]
-}
-
-// Exchange calls carillon.v1.ExchangeService.Exchange.
-func (c *exchangeServiceClient) Exchange(ctx context.Context, req *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error) {
-	return c.exchange.CallUnary(ctx, req)
+// NewExchangeServiceClient constructs a client for the carillon.v1.ExchangeService service.
+// Multiple service clients may share a single connect.Client.
+func NewExchangeServiceClient(client *connect.Client) ExchangeServiceClient {
+	return &exchangeServiceClient{client: client}
 }
 
 // ExchangeServiceHandler is an implementation of the carillon.v1.ExchangeService service.
@@ -87,35 +63,47 @@ type ExchangeServiceHandler interface {
 	//
 	//   POST /v1/workers/exchange {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "succeeded": {}}],
 	//     "claim": {"claimId": "c-17", "worker": "w1", "queues": ["email"], "maxExecutions": 10}}
-	Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error)
+	Exchange(context.Context, *v1.ExchangeRequest) (*v1.ExchangeResponse, error)
 }
 
-// NewExchangeServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewExchangeServiceHandler(svc ExchangeServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	exchangeServiceMethods := v1.File_carillon_v1_exchange_service_proto.Services().ByName("ExchangeService").Methods()
-	exchangeServiceExchangeHandler := connect.NewUnaryHandler(
-		ExchangeServiceExchangeProcedure,
-		svc.Exchange,
-		connect.WithSchema(exchangeServiceMethods.ByName("Exchange")),
-		connect.WithHandlerOptions(opts...),
+// RegisterExchangeServiceHandler registers svc as the carillon.v1.ExchangeService implementation on
+// server.
+func RegisterExchangeServiceHandler(server *connect.Server, svc ExchangeServiceHandler) {
+	adapter := exchangeServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: exchangeServiceExchangeSpec(), Handler: adapter.exchange},
 	)
-	return "/carillon.v1.ExchangeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ExchangeServiceExchangeProcedure:
-			exchangeServiceExchangeHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedExchangeServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedExchangeServiceHandler struct{}
 
-func (UnimplementedExchangeServiceHandler) Exchange(context.Context, *connect.Request[v1.ExchangeRequest]) (*connect.Response[v1.ExchangeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExchangeService.Exchange is not implemented"))
+func (UnimplementedExchangeServiceHandler) Exchange(context.Context, *v1.ExchangeRequest) (*v1.ExchangeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExchangeService.Exchange is not implemented")
+}
+
+type exchangeServiceClient struct {
+	client *connect.Client
+}
+
+func (c *exchangeServiceClient) Exchange(ctx context.Context, req *v1.ExchangeRequest) (*v1.ExchangeResponse, error) {
+	var res v1.ExchangeResponse
+	if err := c.client.CallUnary(ctx, exchangeServiceExchangeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type exchangeServiceHandler struct{ svc ExchangeServiceHandler }
+
+func (h exchangeServiceHandler) exchange(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExchangeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Exchange(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

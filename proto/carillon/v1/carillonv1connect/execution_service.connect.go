@@ -5,84 +5,126 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ExecutionServiceName is the fully-qualified name of the ExecutionService service.
 	ExecutionServiceName = "carillon.v1.ExecutionService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ExecutionServiceGetExecutionProcedure is the fully-qualified name of the ExecutionService's
+	// ExecutionServiceGetExecutionProcedure is the procedure name of the ExecutionService's
 	// GetExecution RPC.
 	ExecutionServiceGetExecutionProcedure = "/carillon.v1.ExecutionService/GetExecution"
-	// ExecutionServiceGetExecutionLogsProcedure is the fully-qualified name of the ExecutionService's
+	// ExecutionServiceGetExecutionLogsProcedure is the procedure name of the ExecutionService's
 	// GetExecutionLogs RPC.
 	ExecutionServiceGetExecutionLogsProcedure = "/carillon.v1.ExecutionService/GetExecutionLogs"
-	// ExecutionServiceListStepsProcedure is the fully-qualified name of the ExecutionService's
-	// ListSteps RPC.
+	// ExecutionServiceListStepsProcedure is the procedure name of the ExecutionService's ListSteps RPC.
 	ExecutionServiceListStepsProcedure = "/carillon.v1.ExecutionService/ListSteps"
-	// ExecutionServiceListExecutionsProcedure is the fully-qualified name of the ExecutionService's
+	// ExecutionServiceListExecutionsProcedure is the procedure name of the ExecutionService's
 	// ListExecutions RPC.
 	ExecutionServiceListExecutionsProcedure = "/carillon.v1.ExecutionService/ListExecutions"
-	// ExecutionServiceCancelExecutionProcedure is the fully-qualified name of the ExecutionService's
+	// ExecutionServiceCancelExecutionProcedure is the procedure name of the ExecutionService's
 	// CancelExecution RPC.
 	ExecutionServiceCancelExecutionProcedure = "/carillon.v1.ExecutionService/CancelExecution"
-	// ExecutionServiceRequeueDeadLettersProcedure is the fully-qualified name of the ExecutionService's
+	// ExecutionServiceRequeueDeadLettersProcedure is the procedure name of the ExecutionService's
 	// RequeueDeadLetters RPC.
 	ExecutionServiceRequeueDeadLettersProcedure = "/carillon.v1.ExecutionService/RequeueDeadLetters"
-	// ExecutionServicePurgeDeadLettersProcedure is the fully-qualified name of the ExecutionService's
+	// ExecutionServicePurgeDeadLettersProcedure is the procedure name of the ExecutionService's
 	// PurgeDeadLetters RPC.
 	ExecutionServicePurgeDeadLettersProcedure = "/carillon.v1.ExecutionService/PurgeDeadLetters"
+)
+
+var (
+	executionServiceGetExecutionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("GetExecution"),
+			Procedure:  ExecutionServiceGetExecutionProcedure,
+		}
+	})
+	executionServiceGetExecutionLogsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("GetExecutionLogs"),
+			Procedure:  ExecutionServiceGetExecutionLogsProcedure,
+		}
+	})
+	executionServiceListStepsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("ListSteps"),
+			Procedure:  ExecutionServiceListStepsProcedure,
+		}
+	})
+	executionServiceListExecutionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("ListExecutions"),
+			Procedure:  ExecutionServiceListExecutionsProcedure,
+		}
+	})
+	executionServiceCancelExecutionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("CancelExecution"),
+			Procedure:  ExecutionServiceCancelExecutionProcedure,
+		}
+	})
+	executionServiceRequeueDeadLettersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("RequeueDeadLetters"),
+			Procedure:  ExecutionServiceRequeueDeadLettersProcedure,
+		}
+	})
+	executionServicePurgeDeadLettersSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods().ByName("PurgeDeadLetters"),
+			Procedure:  ExecutionServicePurgeDeadLettersProcedure,
+		}
+	})
 )
 
 // ExecutionServiceClient is a client for the carillon.v1.ExecutionService service.
 type ExecutionServiceClient interface {
 	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
 	// exist or its retention period has ended. In REST, the response body is the execution.
-	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
+	GetExecution(context.Context, *v1.GetExecutionRequest) (*v1.GetExecutionResponse, error)
 	// GetExecutionLogs returns the log lines that the attempts of an execution have stored. To follow a running execution,
 	// repeat the call with the response's cursor until finished is set. It needs permission to read payloads, and fails
 	// with not_found like GetExecution. For example, in REST:
 	//
 	//   GET /v1/executions/ID/logs?attempt=2&tail=20
-	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
+	GetExecutionLogs(context.Context, *v1.GetExecutionLogsRequest) (*v1.GetExecutionLogsResponse, error)
 	// ListSteps returns the progress of each step of a workflow run, and pages through the executions of its steps. It fails with
 	// not_found like GetExecution, or with failed_precondition if the execution is not part of a workflow. For example, in REST:
 	//
 	//   GET /v1/executions/ID/steps?step=charge&failedOnly=true
-	ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error)
+	ListSteps(context.Context, *v1.ListStepsRequest) (*v1.ListStepsResponse, error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
 	// changes state between two pages may appear twice or not at all.
-	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
+	ListExecutions(context.Context, *v1.ListExecutionsRequest) (*v1.ListExecutionsResponse, error)
 	// CancelExecution cancels an execution. One that is waiting, ready or retrying ends immediately. For a running one,
 	// cancel_requested is set, the worker is notified at its next heartbeat, and there is no further attempt. The call is
 	// idempotent.
 	//
 	// It fails with not_found, or with failed_precondition if the execution has already ended in another state. In REST,
 	// the response body is the execution.
-	CancelExecution(context.Context, *connect.Request[v1.CancelExecutionRequest]) (*connect.Response[v1.CancelExecutionResponse], error)
+	CancelExecution(context.Context, *v1.CancelExecutionRequest) (*v1.CancelExecutionResponse, error)
 	// RequeueDeadLetters retries dead letters, selected by id or by filter. Each becomes ready again with its full number
 	// of attempts, and its attempt numbers continue. The request can replace the payload, content type or queue of the
 	// executions; a recurring job keeps its own settings. Each execution records who requeued it and what changed. Ids
@@ -94,141 +136,45 @@ type ExecutionServiceClient interface {
 	// is draining. A dead letter stays if an unfinished job has its unique key, its job was deleted, its queue is
 	// draining, it cannot take the changes, or its failure may have been compensated (see keep_steps and detach). That is
 	// reported in task.refused_count and the warning not_requeued, or as failed_precondition if no listed id was requeued.
-	RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error)
+	RequeueDeadLetters(context.Context, *v1.RequeueDeadLettersRequest) (*v1.RequeueDeadLettersResponse, error)
 	// PurgeDeadLetters permanently deletes dead letters, selected by id or by filter. Ids that are not dead letters are
 	// ignored. The operation is durable and resumable.
-	PurgeDeadLetters(context.Context, *connect.Request[v1.PurgeDeadLettersRequest]) (*connect.Response[v1.PurgeDeadLettersResponse], error)
+	PurgeDeadLetters(context.Context, *v1.PurgeDeadLettersRequest) (*v1.PurgeDeadLettersResponse, error)
 }
 
-// NewExecutionServiceClient constructs a client for the carillon.v1.ExecutionService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewExecutionServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ExecutionServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	executionServiceMethods := v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods()
-	return &executionServiceClient{
-		getExecution: connect.NewClient[v1.GetExecutionRequest, v1.GetExecutionResponse](
-			httpClient,
-			baseURL+ExecutionServiceGetExecutionProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("GetExecution")),
-			connect.WithClientOptions(opts...),
-		),
-		getExecutionLogs: connect.NewClient[v1.GetExecutionLogsRequest, v1.GetExecutionLogsResponse](
-			httpClient,
-			baseURL+ExecutionServiceGetExecutionLogsProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("GetExecutionLogs")),
-			connect.WithClientOptions(opts...),
-		),
-		listSteps: connect.NewClient[v1.ListStepsRequest, v1.ListStepsResponse](
-			httpClient,
-			baseURL+ExecutionServiceListStepsProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("ListSteps")),
-			connect.WithClientOptions(opts...),
-		),
-		listExecutions: connect.NewClient[v1.ListExecutionsRequest, v1.ListExecutionsResponse](
-			httpClient,
-			baseURL+ExecutionServiceListExecutionsProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("ListExecutions")),
-			connect.WithClientOptions(opts...),
-		),
-		cancelExecution: connect.NewClient[v1.CancelExecutionRequest, v1.CancelExecutionResponse](
-			httpClient,
-			baseURL+ExecutionServiceCancelExecutionProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("CancelExecution")),
-			connect.WithClientOptions(opts...),
-		),
-		requeueDeadLetters: connect.NewClient[v1.RequeueDeadLettersRequest, v1.RequeueDeadLettersResponse](
-			httpClient,
-			baseURL+ExecutionServiceRequeueDeadLettersProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("RequeueDeadLetters")),
-			connect.WithClientOptions(opts...),
-		),
-		purgeDeadLetters: connect.NewClient[v1.PurgeDeadLettersRequest, v1.PurgeDeadLettersResponse](
-			httpClient,
-			baseURL+ExecutionServicePurgeDeadLettersProcedure,
-			connect.WithSchema(executionServiceMethods.ByName("PurgeDeadLetters")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// executionServiceClient implements ExecutionServiceClient.
-type executionServiceClient struct {
-	getExecution       *connect.Client[v1.GetExecutionRequest, v1.GetExecutionResponse]
-	getExecutionLogs   *connect.Client[v1.GetExecutionLogsRequest, v1.GetExecutionLogsResponse]
-	listSteps          *connect.Client[v1.ListStepsRequest, v1.ListStepsResponse]
-	listExecutions     *connect.Client[v1.ListExecutionsRequest, v1.ListExecutionsResponse]
-	cancelExecution    *connect.Client[v1.CancelExecutionRequest, v1.CancelExecutionResponse]
-	requeueDeadLetters *connect.Client[v1.RequeueDeadLettersRequest, v1.RequeueDeadLettersResponse]
-	purgeDeadLetters   *connect.Client[v1.PurgeDeadLettersRequest, v1.PurgeDeadLettersResponse]
-}
-
-// GetExecution calls carillon.v1.ExecutionService.GetExecution.
-func (c *executionServiceClient) GetExecution(ctx context.Context, req *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error) {
-	return c.getExecution.CallUnary(ctx, req)
-}
-
-// GetExecutionLogs calls carillon.v1.ExecutionService.GetExecutionLogs.
-func (c *executionServiceClient) GetExecutionLogs(ctx context.Context, req *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error) {
-	return c.getExecutionLogs.CallUnary(ctx, req)
-}
-
-// ListSteps calls carillon.v1.ExecutionService.ListSteps.
-func (c *executionServiceClient) ListSteps(ctx context.Context, req *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error) {
-	return c.listSteps.CallUnary(ctx, req)
-}
-
-// ListExecutions calls carillon.v1.ExecutionService.ListExecutions.
-func (c *executionServiceClient) ListExecutions(ctx context.Context, req *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error) {
-	return c.listExecutions.CallUnary(ctx, req)
-}
-
-// CancelExecution calls carillon.v1.ExecutionService.CancelExecution.
-func (c *executionServiceClient) CancelExecution(ctx context.Context, req *connect.Request[v1.CancelExecutionRequest]) (*connect.Response[v1.CancelExecutionResponse], error) {
-	return c.cancelExecution.CallUnary(ctx, req)
-}
-
-// RequeueDeadLetters calls carillon.v1.ExecutionService.RequeueDeadLetters.
-func (c *executionServiceClient) RequeueDeadLetters(ctx context.Context, req *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error) {
-	return c.requeueDeadLetters.CallUnary(ctx, req)
-}
-
-// PurgeDeadLetters calls carillon.v1.ExecutionService.PurgeDeadLetters.
-func (c *executionServiceClient) PurgeDeadLetters(ctx context.Context, req *connect.Request[v1.PurgeDeadLettersRequest]) (*connect.Response[v1.PurgeDeadLettersResponse], error) {
-	return c.purgeDeadLetters.CallUnary(ctx, req)
+// NewExecutionServiceClient constructs a client for the carillon.v1.ExecutionService service.
+// Multiple service clients may share a single connect.Client.
+func NewExecutionServiceClient(client *connect.Client) ExecutionServiceClient {
+	return &executionServiceClient{client: client}
 }
 
 // ExecutionServiceHandler is an implementation of the carillon.v1.ExecutionService service.
 type ExecutionServiceHandler interface {
 	// GetExecution returns an execution with its attempts and result. It fails with not_found if the execution does not
 	// exist or its retention period has ended. In REST, the response body is the execution.
-	GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error)
+	GetExecution(context.Context, *v1.GetExecutionRequest) (*v1.GetExecutionResponse, error)
 	// GetExecutionLogs returns the log lines that the attempts of an execution have stored. To follow a running execution,
 	// repeat the call with the response's cursor until finished is set. It needs permission to read payloads, and fails
 	// with not_found like GetExecution. For example, in REST:
 	//
 	//   GET /v1/executions/ID/logs?attempt=2&tail=20
-	GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error)
+	GetExecutionLogs(context.Context, *v1.GetExecutionLogsRequest) (*v1.GetExecutionLogsResponse, error)
 	// ListSteps returns the progress of each step of a workflow run, and pages through the executions of its steps. It fails with
 	// not_found like GetExecution, or with failed_precondition if the execution is not part of a workflow. For example, in REST:
 	//
 	//   GET /v1/executions/ID/steps?step=charge&failedOnly=true
-	ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error)
+	ListSteps(context.Context, *v1.ListStepsRequest) (*v1.ListStepsResponse, error)
 	// ListExecutions returns a tenant's executions in pages, without their results. The order is unspecified unless
 	// newest_first is set. To list dead letters, filter by the state DEAD. The pages are not a snapshot: an execution that
 	// changes state between two pages may appear twice or not at all.
-	ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error)
+	ListExecutions(context.Context, *v1.ListExecutionsRequest) (*v1.ListExecutionsResponse, error)
 	// CancelExecution cancels an execution. One that is waiting, ready or retrying ends immediately. For a running one,
 	// cancel_requested is set, the worker is notified at its next heartbeat, and there is no further attempt. The call is
 	// idempotent.
 	//
 	// It fails with not_found, or with failed_precondition if the execution has already ended in another state. In REST,
 	// the response body is the execution.
-	CancelExecution(context.Context, *connect.Request[v1.CancelExecutionRequest]) (*connect.Response[v1.CancelExecutionResponse], error)
+	CancelExecution(context.Context, *v1.CancelExecutionRequest) (*v1.CancelExecutionResponse, error)
 	// RequeueDeadLetters retries dead letters, selected by id or by filter. Each becomes ready again with its full number
 	// of attempts, and its attempt numbers continue. The request can replace the payload, content type or queue of the
 	// executions; a recurring job keeps its own settings. Each execution records who requeued it and what changed. Ids
@@ -240,110 +186,200 @@ type ExecutionServiceHandler interface {
 	// is draining. A dead letter stays if an unfinished job has its unique key, its job was deleted, its queue is
 	// draining, it cannot take the changes, or its failure may have been compensated (see keep_steps and detach). That is
 	// reported in task.refused_count and the warning not_requeued, or as failed_precondition if no listed id was requeued.
-	RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error)
+	RequeueDeadLetters(context.Context, *v1.RequeueDeadLettersRequest) (*v1.RequeueDeadLettersResponse, error)
 	// PurgeDeadLetters permanently deletes dead letters, selected by id or by filter. Ids that are not dead letters are
 	// ignored. The operation is durable and resumable.
-	PurgeDeadLetters(context.Context, *connect.Request[v1.PurgeDeadLettersRequest]) (*connect.Response[v1.PurgeDeadLettersResponse], error)
+	PurgeDeadLetters(context.Context, *v1.PurgeDeadLettersRequest) (*v1.PurgeDeadLettersResponse, error)
 }
 
-// NewExecutionServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewExecutionServiceHandler(svc ExecutionServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	executionServiceMethods := v1.File_carillon_v1_execution_service_proto.Services().ByName("ExecutionService").Methods()
-	executionServiceGetExecutionHandler := connect.NewUnaryHandler(
-		ExecutionServiceGetExecutionProcedure,
-		svc.GetExecution,
-		connect.WithSchema(executionServiceMethods.ByName("GetExecution")),
-		connect.WithHandlerOptions(opts...),
+// RegisterExecutionServiceHandler registers svc as the carillon.v1.ExecutionService implementation
+// on server.
+func RegisterExecutionServiceHandler(server *connect.Server, svc ExecutionServiceHandler) {
+	adapter := executionServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: executionServiceGetExecutionSpec(), Handler: adapter.getExecution},
+		connect.Method{Spec: executionServiceGetExecutionLogsSpec(), Handler: adapter.getExecutionLogs},
+		connect.Method{Spec: executionServiceListStepsSpec(), Handler: adapter.listSteps},
+		connect.Method{Spec: executionServiceListExecutionsSpec(), Handler: adapter.listExecutions},
+		connect.Method{Spec: executionServiceCancelExecutionSpec(), Handler: adapter.cancelExecution},
+		connect.Method{Spec: executionServiceRequeueDeadLettersSpec(), Handler: adapter.requeueDeadLetters},
+		connect.Method{Spec: executionServicePurgeDeadLettersSpec(), Handler: adapter.purgeDeadLetters},
 	)
-	executionServiceGetExecutionLogsHandler := connect.NewUnaryHandler(
-		ExecutionServiceGetExecutionLogsProcedure,
-		svc.GetExecutionLogs,
-		connect.WithSchema(executionServiceMethods.ByName("GetExecutionLogs")),
-		connect.WithHandlerOptions(opts...),
-	)
-	executionServiceListStepsHandler := connect.NewUnaryHandler(
-		ExecutionServiceListStepsProcedure,
-		svc.ListSteps,
-		connect.WithSchema(executionServiceMethods.ByName("ListSteps")),
-		connect.WithHandlerOptions(opts...),
-	)
-	executionServiceListExecutionsHandler := connect.NewUnaryHandler(
-		ExecutionServiceListExecutionsProcedure,
-		svc.ListExecutions,
-		connect.WithSchema(executionServiceMethods.ByName("ListExecutions")),
-		connect.WithHandlerOptions(opts...),
-	)
-	executionServiceCancelExecutionHandler := connect.NewUnaryHandler(
-		ExecutionServiceCancelExecutionProcedure,
-		svc.CancelExecution,
-		connect.WithSchema(executionServiceMethods.ByName("CancelExecution")),
-		connect.WithHandlerOptions(opts...),
-	)
-	executionServiceRequeueDeadLettersHandler := connect.NewUnaryHandler(
-		ExecutionServiceRequeueDeadLettersProcedure,
-		svc.RequeueDeadLetters,
-		connect.WithSchema(executionServiceMethods.ByName("RequeueDeadLetters")),
-		connect.WithHandlerOptions(opts...),
-	)
-	executionServicePurgeDeadLettersHandler := connect.NewUnaryHandler(
-		ExecutionServicePurgeDeadLettersProcedure,
-		svc.PurgeDeadLetters,
-		connect.WithSchema(executionServiceMethods.ByName("PurgeDeadLetters")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.ExecutionService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ExecutionServiceGetExecutionProcedure:
-			executionServiceGetExecutionHandler.ServeHTTP(w, r)
-		case ExecutionServiceGetExecutionLogsProcedure:
-			executionServiceGetExecutionLogsHandler.ServeHTTP(w, r)
-		case ExecutionServiceListStepsProcedure:
-			executionServiceListStepsHandler.ServeHTTP(w, r)
-		case ExecutionServiceListExecutionsProcedure:
-			executionServiceListExecutionsHandler.ServeHTTP(w, r)
-		case ExecutionServiceCancelExecutionProcedure:
-			executionServiceCancelExecutionHandler.ServeHTTP(w, r)
-		case ExecutionServiceRequeueDeadLettersProcedure:
-			executionServiceRequeueDeadLettersHandler.ServeHTTP(w, r)
-		case ExecutionServicePurgeDeadLettersProcedure:
-			executionServicePurgeDeadLettersHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedExecutionServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedExecutionServiceHandler struct{}
 
-func (UnimplementedExecutionServiceHandler) GetExecution(context.Context, *connect.Request[v1.GetExecutionRequest]) (*connect.Response[v1.GetExecutionResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.GetExecution is not implemented"))
+func (UnimplementedExecutionServiceHandler) GetExecution(context.Context, *v1.GetExecutionRequest) (*v1.GetExecutionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.GetExecution is not implemented")
 }
 
-func (UnimplementedExecutionServiceHandler) GetExecutionLogs(context.Context, *connect.Request[v1.GetExecutionLogsRequest]) (*connect.Response[v1.GetExecutionLogsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.GetExecutionLogs is not implemented"))
+func (UnimplementedExecutionServiceHandler) GetExecutionLogs(context.Context, *v1.GetExecutionLogsRequest) (*v1.GetExecutionLogsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.GetExecutionLogs is not implemented")
 }
 
-func (UnimplementedExecutionServiceHandler) ListSteps(context.Context, *connect.Request[v1.ListStepsRequest]) (*connect.Response[v1.ListStepsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.ListSteps is not implemented"))
+func (UnimplementedExecutionServiceHandler) ListSteps(context.Context, *v1.ListStepsRequest) (*v1.ListStepsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.ListSteps is not implemented")
 }
 
-func (UnimplementedExecutionServiceHandler) ListExecutions(context.Context, *connect.Request[v1.ListExecutionsRequest]) (*connect.Response[v1.ListExecutionsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.ListExecutions is not implemented"))
+func (UnimplementedExecutionServiceHandler) ListExecutions(context.Context, *v1.ListExecutionsRequest) (*v1.ListExecutionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.ListExecutions is not implemented")
 }
 
-func (UnimplementedExecutionServiceHandler) CancelExecution(context.Context, *connect.Request[v1.CancelExecutionRequest]) (*connect.Response[v1.CancelExecutionResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.CancelExecution is not implemented"))
+func (UnimplementedExecutionServiceHandler) CancelExecution(context.Context, *v1.CancelExecutionRequest) (*v1.CancelExecutionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.CancelExecution is not implemented")
 }
 
-func (UnimplementedExecutionServiceHandler) RequeueDeadLetters(context.Context, *connect.Request[v1.RequeueDeadLettersRequest]) (*connect.Response[v1.RequeueDeadLettersResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.RequeueDeadLetters is not implemented"))
+func (UnimplementedExecutionServiceHandler) RequeueDeadLetters(context.Context, *v1.RequeueDeadLettersRequest) (*v1.RequeueDeadLettersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.RequeueDeadLetters is not implemented")
 }
 
-func (UnimplementedExecutionServiceHandler) PurgeDeadLetters(context.Context, *connect.Request[v1.PurgeDeadLettersRequest]) (*connect.Response[v1.PurgeDeadLettersResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ExecutionService.PurgeDeadLetters is not implemented"))
+func (UnimplementedExecutionServiceHandler) PurgeDeadLetters(context.Context, *v1.PurgeDeadLettersRequest) (*v1.PurgeDeadLettersResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ExecutionService.PurgeDeadLetters is not implemented")
+}
+
+type executionServiceClient struct {
+	client *connect.Client
+}
+
+func (c *executionServiceClient) GetExecution(ctx context.Context, req *v1.GetExecutionRequest) (*v1.GetExecutionResponse, error) {
+	var res v1.GetExecutionResponse
+	if err := c.client.CallUnary(ctx, executionServiceGetExecutionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *executionServiceClient) GetExecutionLogs(ctx context.Context, req *v1.GetExecutionLogsRequest) (*v1.GetExecutionLogsResponse, error) {
+	var res v1.GetExecutionLogsResponse
+	if err := c.client.CallUnary(ctx, executionServiceGetExecutionLogsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *executionServiceClient) ListSteps(ctx context.Context, req *v1.ListStepsRequest) (*v1.ListStepsResponse, error) {
+	var res v1.ListStepsResponse
+	if err := c.client.CallUnary(ctx, executionServiceListStepsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *executionServiceClient) ListExecutions(ctx context.Context, req *v1.ListExecutionsRequest) (*v1.ListExecutionsResponse, error) {
+	var res v1.ListExecutionsResponse
+	if err := c.client.CallUnary(ctx, executionServiceListExecutionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *executionServiceClient) CancelExecution(ctx context.Context, req *v1.CancelExecutionRequest) (*v1.CancelExecutionResponse, error) {
+	var res v1.CancelExecutionResponse
+	if err := c.client.CallUnary(ctx, executionServiceCancelExecutionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *executionServiceClient) RequeueDeadLetters(ctx context.Context, req *v1.RequeueDeadLettersRequest) (*v1.RequeueDeadLettersResponse, error) {
+	var res v1.RequeueDeadLettersResponse
+	if err := c.client.CallUnary(ctx, executionServiceRequeueDeadLettersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *executionServiceClient) PurgeDeadLetters(ctx context.Context, req *v1.PurgeDeadLettersRequest) (*v1.PurgeDeadLettersResponse, error) {
+	var res v1.PurgeDeadLettersResponse
+	if err := c.client.CallUnary(ctx, executionServicePurgeDeadLettersSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type executionServiceHandler struct{ svc ExecutionServiceHandler }
+
+func (h executionServiceHandler) getExecution(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetExecutionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetExecution(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h executionServiceHandler) getExecutionLogs(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetExecutionLogsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetExecutionLogs(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h executionServiceHandler) listSteps(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListStepsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListSteps(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h executionServiceHandler) listExecutions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListExecutionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListExecutions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h executionServiceHandler) cancelExecution(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CancelExecutionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CancelExecution(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h executionServiceHandler) requeueDeadLetters(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RequeueDeadLettersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RequeueDeadLetters(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h executionServiceHandler) purgeDeadLetters(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PurgeDeadLettersRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PurgeDeadLetters(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

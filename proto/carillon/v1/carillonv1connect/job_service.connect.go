@@ -5,69 +5,163 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// JobServiceName is the fully-qualified name of the JobService service.
 	JobServiceName = "carillon.v1.JobService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// JobServiceCreateJobProcedure is the fully-qualified name of the JobService's CreateJob RPC.
+	// JobServiceCreateJobProcedure is the procedure name of the JobService's CreateJob RPC.
 	JobServiceCreateJobProcedure = "/carillon.v1.JobService/CreateJob"
-	// JobServiceBatchCreateJobsProcedure is the fully-qualified name of the JobService's
-	// BatchCreateJobs RPC.
+	// JobServiceBatchCreateJobsProcedure is the procedure name of the JobService's BatchCreateJobs RPC.
 	JobServiceBatchCreateJobsProcedure = "/carillon.v1.JobService/BatchCreateJobs"
-	// JobServiceGetJobProcedure is the fully-qualified name of the JobService's GetJob RPC.
+	// JobServiceGetJobProcedure is the procedure name of the JobService's GetJob RPC.
 	JobServiceGetJobProcedure = "/carillon.v1.JobService/GetJob"
-	// JobServiceListJobsProcedure is the fully-qualified name of the JobService's ListJobs RPC.
+	// JobServiceListJobsProcedure is the procedure name of the JobService's ListJobs RPC.
 	JobServiceListJobsProcedure = "/carillon.v1.JobService/ListJobs"
-	// JobServiceUpdateJobProcedure is the fully-qualified name of the JobService's UpdateJob RPC.
+	// JobServiceUpdateJobProcedure is the procedure name of the JobService's UpdateJob RPC.
 	JobServiceUpdateJobProcedure = "/carillon.v1.JobService/UpdateJob"
-	// JobServicePutJobProcedure is the fully-qualified name of the JobService's PutJob RPC.
+	// JobServicePutJobProcedure is the procedure name of the JobService's PutJob RPC.
 	JobServicePutJobProcedure = "/carillon.v1.JobService/PutJob"
-	// JobServicePauseJobProcedure is the fully-qualified name of the JobService's PauseJob RPC.
+	// JobServicePauseJobProcedure is the procedure name of the JobService's PauseJob RPC.
 	JobServicePauseJobProcedure = "/carillon.v1.JobService/PauseJob"
-	// JobServiceResumeJobProcedure is the fully-qualified name of the JobService's ResumeJob RPC.
+	// JobServiceResumeJobProcedure is the procedure name of the JobService's ResumeJob RPC.
 	JobServiceResumeJobProcedure = "/carillon.v1.JobService/ResumeJob"
-	// JobServicePreviewResumeProcedure is the fully-qualified name of the JobService's PreviewResume
-	// RPC.
+	// JobServicePreviewResumeProcedure is the procedure name of the JobService's PreviewResume RPC.
 	JobServicePreviewResumeProcedure = "/carillon.v1.JobService/PreviewResume"
-	// JobServiceDeleteJobProcedure is the fully-qualified name of the JobService's DeleteJob RPC.
+	// JobServiceDeleteJobProcedure is the procedure name of the JobService's DeleteJob RPC.
 	JobServiceDeleteJobProcedure = "/carillon.v1.JobService/DeleteJob"
-	// JobServiceTriggerJobProcedure is the fully-qualified name of the JobService's TriggerJob RPC.
+	// JobServiceTriggerJobProcedure is the procedure name of the JobService's TriggerJob RPC.
 	JobServiceTriggerJobProcedure = "/carillon.v1.JobService/TriggerJob"
-	// JobServiceGetJobHistoryProcedure is the fully-qualified name of the JobService's GetJobHistory
-	// RPC.
+	// JobServiceGetJobHistoryProcedure is the procedure name of the JobService's GetJobHistory RPC.
 	JobServiceGetJobHistoryProcedure = "/carillon.v1.JobService/GetJobHistory"
-	// JobServiceListOccurrencesProcedure is the fully-qualified name of the JobService's
-	// ListOccurrences RPC.
+	// JobServiceListOccurrencesProcedure is the procedure name of the JobService's ListOccurrences RPC.
 	JobServiceListOccurrencesProcedure = "/carillon.v1.JobService/ListOccurrences"
-	// JobServiceBackfillJobProcedure is the fully-qualified name of the JobService's BackfillJob RPC.
+	// JobServiceBackfillJobProcedure is the procedure name of the JobService's BackfillJob RPC.
 	JobServiceBackfillJobProcedure = "/carillon.v1.JobService/BackfillJob"
-	// JobServiceCancelBackfillProcedure is the fully-qualified name of the JobService's CancelBackfill
-	// RPC.
+	// JobServiceCancelBackfillProcedure is the procedure name of the JobService's CancelBackfill RPC.
 	JobServiceCancelBackfillProcedure = "/carillon.v1.JobService/CancelBackfill"
+)
+
+var (
+	jobServiceCreateJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("CreateJob"),
+			Procedure:  JobServiceCreateJobProcedure,
+		}
+	})
+	jobServiceBatchCreateJobsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("BatchCreateJobs"),
+			Procedure:  JobServiceBatchCreateJobsProcedure,
+		}
+	})
+	jobServiceGetJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("GetJob"),
+			Procedure:  JobServiceGetJobProcedure,
+		}
+	})
+	jobServiceListJobsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("ListJobs"),
+			Procedure:  JobServiceListJobsProcedure,
+		}
+	})
+	jobServiceUpdateJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("UpdateJob"),
+			Procedure:  JobServiceUpdateJobProcedure,
+		}
+	})
+	jobServicePutJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("PutJob"),
+			Procedure:  JobServicePutJobProcedure,
+		}
+	})
+	jobServicePauseJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("PauseJob"),
+			Procedure:  JobServicePauseJobProcedure,
+		}
+	})
+	jobServiceResumeJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("ResumeJob"),
+			Procedure:  JobServiceResumeJobProcedure,
+		}
+	})
+	jobServicePreviewResumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("PreviewResume"),
+			Procedure:  JobServicePreviewResumeProcedure,
+		}
+	})
+	jobServiceDeleteJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("DeleteJob"),
+			Procedure:  JobServiceDeleteJobProcedure,
+		}
+	})
+	jobServiceTriggerJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("TriggerJob"),
+			Procedure:  JobServiceTriggerJobProcedure,
+		}
+	})
+	jobServiceGetJobHistorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("GetJobHistory"),
+			Procedure:  JobServiceGetJobHistoryProcedure,
+		}
+	})
+	jobServiceListOccurrencesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("ListOccurrences"),
+			Procedure:  JobServiceListOccurrencesProcedure,
+		}
+	})
+	jobServiceBackfillJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("BackfillJob"),
+			Procedure:  JobServiceBackfillJobProcedure,
+		}
+	})
+	jobServiceCancelBackfillSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods().ByName("CancelBackfill"),
+			Procedure:  JobServiceCancelBackfillProcedure,
+		}
+	})
 )
 
 // JobServiceClient is a client for the carillon.v1.JobService service.
@@ -83,15 +177,15 @@ type JobServiceClient interface {
 	// With `wait`, it also waits for the job's result, as WaitJob does:
 	//
 	//   POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
-	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
+	CreateJob(context.Context, *v1.CreateJobRequest) (*v1.CreateJobResponse, error)
 	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
 	// independently. The whole call fails if the request is malformed or exceeds these limits.
-	BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error)
+	BatchCreateJobs(context.Context, *v1.BatchCreateJobsRequest) (*v1.BatchCreateJobsResponse, error)
 	// GetJob returns a job. It fails with not_found for a missing or deleted job. In REST, the response body is the job.
-	GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error)
+	GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error)
 	// ListJobs returns a tenant's jobs in pages, without payloads. Unless newest_first is set, the order is unspecified but
 	// stable. A job that exists during the whole listing appears exactly once.
-	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
+	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
 	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts, and while it is a dead
 	// letter. For a recurring job, the change applies to future occurrences.
 	//
@@ -101,7 +195,7 @@ type JobServiceClient interface {
 	// In REST, the request body is the JobPatch, expected_version is a query parameter, and the response body is the job:
 	//
 	//   PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
-	UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error)
+	UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error)
 	// PutJob creates a job or replaces its whole definition (an upsert). If the definition is the same, nothing changes.
 	// Omitted fields take their defaults. A put never creates a past occurrence: an unchanged schedule keeps its times
 	// and pending occurrence, and an interval without an anchor keeps the job's anchor. A paused job stays paused.
@@ -111,42 +205,42 @@ type JobServiceClient interface {
 	// one-shot job that has started and is not a dead letter.
 	//
 	// In REST, the request body is the job, and the other fields are query parameters.
-	PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error)
+	PutJob(context.Context, *v1.PutJobRequest) (*v1.PutJobResponse, error)
 	// PauseJob stops a job from firing and its ready executions from being delivered. Pausing a paused job only replaces
 	// the pause's reason, author, end time and resume policy.
 	//
 	// It fails with not_found, with aborted, or with failed_precondition if the job is exhausted and has no pending or
 	// running executions. In REST, the response body is the job.
-	PauseJob(context.Context, *connect.Request[v1.PauseJobRequest]) (*connect.Response[v1.PauseJobResponse], error)
+	PauseJob(context.Context, *v1.PauseJobRequest) (*v1.PauseJobResponse, error)
 	// ResumeJob ends a job's pause. Its paused executions become ready again, occurrences that fell due during the pause
 	// follow the resume policy, and the schedule keeps its original times. If another pause still applies to the job, the
 	// policy of the pause that ends last is used. Resuming an active job changes nothing.
 	//
 	// It fails with not_found, aborted or failed_precondition. In REST, the response body is the job.
-	ResumeJob(context.Context, *connect.Request[v1.ResumeJobRequest]) (*connect.Response[v1.ResumeJobResponse], error)
+	ResumeJob(context.Context, *v1.ResumeJobRequest) (*v1.ResumeJobResponse, error)
 	// PreviewResume is a dry run of ResumeJob. It reports how many of the occurrences that fell due during the pause
 	// would run, and how many would be skipped and why. For a parked job, it reports what ending the queue, tenant or
 	// rule pause would do. It fails with not_found.
-	PreviewResume(context.Context, *connect.Request[v1.PreviewResumeRequest]) (*connect.Response[v1.PreviewResumeResponse], error)
+	PreviewResume(context.Context, *v1.PreviewResumeRequest) (*v1.PreviewResumeResponse, error)
 	// DeleteJob deletes a job, cancels its pending executions and asks workers to stop its running ones. A tombstone
 	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
-	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
+	DeleteJob(context.Context, *v1.DeleteJobRequest) (*v1.DeleteJobResponse, error)
 	// TriggerJob runs a job now by creating one extra execution. A one-shot job that has not run yet would then run twice, so it is
 	// refused with failed_precondition; to run it early, update its schedule. A trigger does not affect the schedule, and also works for a
 	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has a unique or debounce key, or an
 	// overlap policy and an
 	// active execution.
-	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
+	TriggerJob(context.Context, *v1.TriggerJobRequest) (*v1.TriggerJobResponse, error)
 	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
 	// did not run, and completions that arrived too late. It fails with not_found if neither the job nor any history of
 	// it exists.
-	GetJobHistory(context.Context, *connect.Request[v1.GetJobHistoryRequest]) (*connect.Response[v1.GetJobHistoryResponse], error)
+	GetJobHistory(context.Context, *v1.GetJobHistoryRequest) (*v1.GetJobHistoryResponse, error)
 	// ListOccurrences returns a job's occurrences in a time range, in order, each with its verdict: whether it ran, was
 	// skipped (and why), or is pending. Consecutive occurrences that were skipped together are returned as one range. It
 	// covers only the current job; use GetJobHistory for an earlier job with the same id.
 	//
 	// It fails with not_found, except for a job that was deleted in the last 24 h.
-	ListOccurrences(context.Context, *connect.Request[v1.ListOccurrencesRequest]) (*connect.Response[v1.ListOccurrencesResponse], error)
+	ListOccurrences(context.Context, *v1.ListOccurrencesRequest) (*v1.ListOccurrencesResponse, error)
 	// BackfillJob runs the past occurrences of a recurring job. Every scheduled time in the range gets an execution of
 	// kind BACKFILL, whether or not it has run before, using the job's current schedule and settings. These executions
 	// share the workers fairly with regular ones and have no start deadline. If the job is paused, they wait until it is
@@ -158,208 +252,16 @@ type JobServiceClient interface {
 	// It fails with not_found, with already_exists if backfill_id was used with a different body, with
 	// failed_precondition for a one-shot job, and with invalid_argument, giving the count, if the range has too many
 	// occurrences.
-	BackfillJob(context.Context, *connect.Request[v1.BackfillJobRequest]) (*connect.Response[v1.BackfillJobResponse], error)
+	BackfillJob(context.Context, *v1.BackfillJobRequest) (*v1.BackfillJobResponse, error)
 	// CancelBackfill stops a backfill from creating more executions. Those already created are not affected. The call is
 	// idempotent. It fails with not_found.
-	CancelBackfill(context.Context, *connect.Request[v1.CancelBackfillRequest]) (*connect.Response[v1.CancelBackfillResponse], error)
+	CancelBackfill(context.Context, *v1.CancelBackfillRequest) (*v1.CancelBackfillResponse, error)
 }
 
-// NewJobServiceClient constructs a client for the carillon.v1.JobService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewJobServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) JobServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	jobServiceMethods := v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods()
-	return &jobServiceClient{
-		createJob: connect.NewClient[v1.CreateJobRequest, v1.CreateJobResponse](
-			httpClient,
-			baseURL+JobServiceCreateJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("CreateJob")),
-			connect.WithClientOptions(opts...),
-		),
-		batchCreateJobs: connect.NewClient[v1.BatchCreateJobsRequest, v1.BatchCreateJobsResponse](
-			httpClient,
-			baseURL+JobServiceBatchCreateJobsProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("BatchCreateJobs")),
-			connect.WithClientOptions(opts...),
-		),
-		getJob: connect.NewClient[v1.GetJobRequest, v1.GetJobResponse](
-			httpClient,
-			baseURL+JobServiceGetJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("GetJob")),
-			connect.WithClientOptions(opts...),
-		),
-		listJobs: connect.NewClient[v1.ListJobsRequest, v1.ListJobsResponse](
-			httpClient,
-			baseURL+JobServiceListJobsProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("ListJobs")),
-			connect.WithClientOptions(opts...),
-		),
-		updateJob: connect.NewClient[v1.UpdateJobRequest, v1.UpdateJobResponse](
-			httpClient,
-			baseURL+JobServiceUpdateJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("UpdateJob")),
-			connect.WithClientOptions(opts...),
-		),
-		putJob: connect.NewClient[v1.PutJobRequest, v1.PutJobResponse](
-			httpClient,
-			baseURL+JobServicePutJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("PutJob")),
-			connect.WithClientOptions(opts...),
-		),
-		pauseJob: connect.NewClient[v1.PauseJobRequest, v1.PauseJobResponse](
-			httpClient,
-			baseURL+JobServicePauseJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("PauseJob")),
-			connect.WithClientOptions(opts...),
-		),
-		resumeJob: connect.NewClient[v1.ResumeJobRequest, v1.ResumeJobResponse](
-			httpClient,
-			baseURL+JobServiceResumeJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("ResumeJob")),
-			connect.WithClientOptions(opts...),
-		),
-		previewResume: connect.NewClient[v1.PreviewResumeRequest, v1.PreviewResumeResponse](
-			httpClient,
-			baseURL+JobServicePreviewResumeProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("PreviewResume")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteJob: connect.NewClient[v1.DeleteJobRequest, v1.DeleteJobResponse](
-			httpClient,
-			baseURL+JobServiceDeleteJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("DeleteJob")),
-			connect.WithClientOptions(opts...),
-		),
-		triggerJob: connect.NewClient[v1.TriggerJobRequest, v1.TriggerJobResponse](
-			httpClient,
-			baseURL+JobServiceTriggerJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("TriggerJob")),
-			connect.WithClientOptions(opts...),
-		),
-		getJobHistory: connect.NewClient[v1.GetJobHistoryRequest, v1.GetJobHistoryResponse](
-			httpClient,
-			baseURL+JobServiceGetJobHistoryProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("GetJobHistory")),
-			connect.WithClientOptions(opts...),
-		),
-		listOccurrences: connect.NewClient[v1.ListOccurrencesRequest, v1.ListOccurrencesResponse](
-			httpClient,
-			baseURL+JobServiceListOccurrencesProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("ListOccurrences")),
-			connect.WithClientOptions(opts...),
-		),
-		backfillJob: connect.NewClient[v1.BackfillJobRequest, v1.BackfillJobResponse](
-			httpClient,
-			baseURL+JobServiceBackfillJobProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("BackfillJob")),
-			connect.WithClientOptions(opts...),
-		),
-		cancelBackfill: connect.NewClient[v1.CancelBackfillRequest, v1.CancelBackfillResponse](
-			httpClient,
-			baseURL+JobServiceCancelBackfillProcedure,
-			connect.WithSchema(jobServiceMethods.ByName("CancelBackfill")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// jobServiceClient implements JobServiceClient.
-type jobServiceClient struct {
-	createJob       *connect.Client[v1.CreateJobRequest, v1.CreateJobResponse]
-	batchCreateJobs *connect.Client[v1.BatchCreateJobsRequest, v1.BatchCreateJobsResponse]
-	getJob          *connect.Client[v1.GetJobRequest, v1.GetJobResponse]
-	listJobs        *connect.Client[v1.ListJobsRequest, v1.ListJobsResponse]
-	updateJob       *connect.Client[v1.UpdateJobRequest, v1.UpdateJobResponse]
-	putJob          *connect.Client[v1.PutJobRequest, v1.PutJobResponse]
-	pauseJob        *connect.Client[v1.PauseJobRequest, v1.PauseJobResponse]
-	resumeJob       *connect.Client[v1.ResumeJobRequest, v1.ResumeJobResponse]
-	previewResume   *connect.Client[v1.PreviewResumeRequest, v1.PreviewResumeResponse]
-	deleteJob       *connect.Client[v1.DeleteJobRequest, v1.DeleteJobResponse]
-	triggerJob      *connect.Client[v1.TriggerJobRequest, v1.TriggerJobResponse]
-	getJobHistory   *connect.Client[v1.GetJobHistoryRequest, v1.GetJobHistoryResponse]
-	listOccurrences *connect.Client[v1.ListOccurrencesRequest, v1.ListOccurrencesResponse]
-	backfillJob     *connect.Client[v1.BackfillJobRequest, v1.BackfillJobResponse]
-	cancelBackfill  *connect.Client[v1.CancelBackfillRequest, v1.CancelBackfillResponse]
-}
-
-// CreateJob calls carillon.v1.JobService.CreateJob.
-func (c *jobServiceClient) CreateJob(ctx context.Context, req *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error) {
-	return c.createJob.CallUnary(ctx, req)
-}
-
-// BatchCreateJobs calls carillon.v1.JobService.BatchCreateJobs.
-func (c *jobServiceClient) BatchCreateJobs(ctx context.Context, req *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error) {
-	return c.batchCreateJobs.CallUnary(ctx, req)
-}
-
-// GetJob calls carillon.v1.JobService.GetJob.
-func (c *jobServiceClient) GetJob(ctx context.Context, req *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error) {
-	return c.getJob.CallUnary(ctx, req)
-}
-
-// ListJobs calls carillon.v1.JobService.ListJobs.
-func (c *jobServiceClient) ListJobs(ctx context.Context, req *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error) {
-	return c.listJobs.CallUnary(ctx, req)
-}
-
-// UpdateJob calls carillon.v1.JobService.UpdateJob.
-func (c *jobServiceClient) UpdateJob(ctx context.Context, req *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error) {
-	return c.updateJob.CallUnary(ctx, req)
-}
-
-// PutJob calls carillon.v1.JobService.PutJob.
-func (c *jobServiceClient) PutJob(ctx context.Context, req *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error) {
-	return c.putJob.CallUnary(ctx, req)
-}
-
-// PauseJob calls carillon.v1.JobService.PauseJob.
-func (c *jobServiceClient) PauseJob(ctx context.Context, req *connect.Request[v1.PauseJobRequest]) (*connect.Response[v1.PauseJobResponse], error) {
-	return c.pauseJob.CallUnary(ctx, req)
-}
-
-// ResumeJob calls carillon.v1.JobService.ResumeJob.
-func (c *jobServiceClient) ResumeJob(ctx context.Context, req *connect.Request[v1.ResumeJobRequest]) (*connect.Response[v1.ResumeJobResponse], error) {
-	return c.resumeJob.CallUnary(ctx, req)
-}
-
-// PreviewResume calls carillon.v1.JobService.PreviewResume.
-func (c *jobServiceClient) PreviewResume(ctx context.Context, req *connect.Request[v1.PreviewResumeRequest]) (*connect.Response[v1.PreviewResumeResponse], error) {
-	return c.previewResume.CallUnary(ctx, req)
-}
-
-// DeleteJob calls carillon.v1.JobService.DeleteJob.
-func (c *jobServiceClient) DeleteJob(ctx context.Context, req *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error) {
-	return c.deleteJob.CallUnary(ctx, req)
-}
-
-// TriggerJob calls carillon.v1.JobService.TriggerJob.
-func (c *jobServiceClient) TriggerJob(ctx context.Context, req *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error) {
-	return c.triggerJob.CallUnary(ctx, req)
-}
-
-// GetJobHistory calls carillon.v1.JobService.GetJobHistory.
-func (c *jobServiceClient) GetJobHistory(ctx context.Context, req *connect.Request[v1.GetJobHistoryRequest]) (*connect.Response[v1.GetJobHistoryResponse], error) {
-	return c.getJobHistory.CallUnary(ctx, req)
-}
-
-// ListOccurrences calls carillon.v1.JobService.ListOccurrences.
-func (c *jobServiceClient) ListOccurrences(ctx context.Context, req *connect.Request[v1.ListOccurrencesRequest]) (*connect.Response[v1.ListOccurrencesResponse], error) {
-	return c.listOccurrences.CallUnary(ctx, req)
-}
-
-// BackfillJob calls carillon.v1.JobService.BackfillJob.
-func (c *jobServiceClient) BackfillJob(ctx context.Context, req *connect.Request[v1.BackfillJobRequest]) (*connect.Response[v1.BackfillJobResponse], error) {
-	return c.backfillJob.CallUnary(ctx, req)
-}
-
-// CancelBackfill calls carillon.v1.JobService.CancelBackfill.
-func (c *jobServiceClient) CancelBackfill(ctx context.Context, req *connect.Request[v1.CancelBackfillRequest]) (*connect.Response[v1.CancelBackfillResponse], error) {
-	return c.cancelBackfill.CallUnary(ctx, req)
+// NewJobServiceClient constructs a client for the carillon.v1.JobService service. Multiple service
+// clients may share a single connect.Client.
+func NewJobServiceClient(client *connect.Client) JobServiceClient {
+	return &jobServiceClient{client: client}
 }
 
 // JobServiceHandler is an implementation of the carillon.v1.JobService service.
@@ -375,15 +277,15 @@ type JobServiceHandler interface {
 	// With `wait`, it also waits for the job's result, as WaitJob does:
 	//
 	//   POST /v1/jobs?wait=30s&payloadFormat=json {"id": "resize-42", "queue": "images"}
-	CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error)
+	CreateJob(context.Context, *v1.CreateJobRequest) (*v1.CreateJobResponse, error)
 	// BatchCreateJobs creates up to 10,000 jobs, in a request of at most 32 MiB. Each item succeeds or fails
 	// independently. The whole call fails if the request is malformed or exceeds these limits.
-	BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error)
+	BatchCreateJobs(context.Context, *v1.BatchCreateJobsRequest) (*v1.BatchCreateJobsResponse, error)
 	// GetJob returns a job. It fails with not_found for a missing or deleted job. In REST, the response body is the job.
-	GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error)
+	GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error)
 	// ListJobs returns a tenant's jobs in pages, without payloads. Unless newest_first is set, the order is unspecified but
 	// stable. A job that exists during the whole listing appears exactly once.
-	ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error)
+	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
 	// UpdateJob changes the given fields of a job. A one-shot job can be changed until it starts, and while it is a dead
 	// letter. For a recurring job, the change applies to future occurrences.
 	//
@@ -393,7 +295,7 @@ type JobServiceHandler interface {
 	// In REST, the request body is the JobPatch, expected_version is a query parameter, and the response body is the job:
 	//
 	//   PATCH /v1/jobs/report?expected_version=3 {"priority": 8}
-	UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error)
+	UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error)
 	// PutJob creates a job or replaces its whole definition (an upsert). If the definition is the same, nothing changes.
 	// Omitted fields take their defaults. A put never creates a past occurrence: an unchanged schedule keeps its times
 	// and pending occurrence, and an interval without an anchor keeps the job's anchor. A paused job stays paused.
@@ -403,42 +305,42 @@ type JobServiceHandler interface {
 	// one-shot job that has started and is not a dead letter.
 	//
 	// In REST, the request body is the job, and the other fields are query parameters.
-	PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error)
+	PutJob(context.Context, *v1.PutJobRequest) (*v1.PutJobResponse, error)
 	// PauseJob stops a job from firing and its ready executions from being delivered. Pausing a paused job only replaces
 	// the pause's reason, author, end time and resume policy.
 	//
 	// It fails with not_found, with aborted, or with failed_precondition if the job is exhausted and has no pending or
 	// running executions. In REST, the response body is the job.
-	PauseJob(context.Context, *connect.Request[v1.PauseJobRequest]) (*connect.Response[v1.PauseJobResponse], error)
+	PauseJob(context.Context, *v1.PauseJobRequest) (*v1.PauseJobResponse, error)
 	// ResumeJob ends a job's pause. Its paused executions become ready again, occurrences that fell due during the pause
 	// follow the resume policy, and the schedule keeps its original times. If another pause still applies to the job, the
 	// policy of the pause that ends last is used. Resuming an active job changes nothing.
 	//
 	// It fails with not_found, aborted or failed_precondition. In REST, the response body is the job.
-	ResumeJob(context.Context, *connect.Request[v1.ResumeJobRequest]) (*connect.Response[v1.ResumeJobResponse], error)
+	ResumeJob(context.Context, *v1.ResumeJobRequest) (*v1.ResumeJobResponse, error)
 	// PreviewResume is a dry run of ResumeJob. It reports how many of the occurrences that fell due during the pause
 	// would run, and how many would be skipped and why. For a parked job, it reports what ending the queue, tenant or
 	// rule pause would do. It fails with not_found.
-	PreviewResume(context.Context, *connect.Request[v1.PreviewResumeRequest]) (*connect.Response[v1.PreviewResumeResponse], error)
+	PreviewResume(context.Context, *v1.PreviewResumeRequest) (*v1.PreviewResumeResponse, error)
 	// DeleteJob deletes a job, cancels its pending executions and asks workers to stop its running ones. A tombstone
 	// remains for at least 24 h. It fails with not_found or aborted. In REST, the response body is the job.
-	DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error)
+	DeleteJob(context.Context, *v1.DeleteJobRequest) (*v1.DeleteJobResponse, error)
 	// TriggerJob runs a job now by creating one extra execution. A one-shot job that has not run yet would then run twice, so it is
 	// refused with failed_precondition; to run it early, update its schedule. A trigger does not affect the schedule, and also works for a
 	// paused or exhausted job. It fails with not_found, or with failed_precondition if the job has a unique or debounce key, or an
 	// overlap policy and an
 	// active execution.
-	TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error)
+	TriggerJob(context.Context, *v1.TriggerJobRequest) (*v1.TriggerJobResponse, error)
 	// GetJobHistory returns a job's retained history in pages: executions with their attempts, ranges of occurrences that
 	// did not run, and completions that arrived too late. It fails with not_found if neither the job nor any history of
 	// it exists.
-	GetJobHistory(context.Context, *connect.Request[v1.GetJobHistoryRequest]) (*connect.Response[v1.GetJobHistoryResponse], error)
+	GetJobHistory(context.Context, *v1.GetJobHistoryRequest) (*v1.GetJobHistoryResponse, error)
 	// ListOccurrences returns a job's occurrences in a time range, in order, each with its verdict: whether it ran, was
 	// skipped (and why), or is pending. Consecutive occurrences that were skipped together are returned as one range. It
 	// covers only the current job; use GetJobHistory for an earlier job with the same id.
 	//
 	// It fails with not_found, except for a job that was deleted in the last 24 h.
-	ListOccurrences(context.Context, *connect.Request[v1.ListOccurrencesRequest]) (*connect.Response[v1.ListOccurrencesResponse], error)
+	ListOccurrences(context.Context, *v1.ListOccurrencesRequest) (*v1.ListOccurrencesResponse, error)
 	// BackfillJob runs the past occurrences of a recurring job. Every scheduled time in the range gets an execution of
 	// kind BACKFILL, whether or not it has run before, using the job's current schedule and settings. These executions
 	// share the workers fairly with regular ones and have no start deadline. If the job is paused, they wait until it is
@@ -450,206 +352,399 @@ type JobServiceHandler interface {
 	// It fails with not_found, with already_exists if backfill_id was used with a different body, with
 	// failed_precondition for a one-shot job, and with invalid_argument, giving the count, if the range has too many
 	// occurrences.
-	BackfillJob(context.Context, *connect.Request[v1.BackfillJobRequest]) (*connect.Response[v1.BackfillJobResponse], error)
+	BackfillJob(context.Context, *v1.BackfillJobRequest) (*v1.BackfillJobResponse, error)
 	// CancelBackfill stops a backfill from creating more executions. Those already created are not affected. The call is
 	// idempotent. It fails with not_found.
-	CancelBackfill(context.Context, *connect.Request[v1.CancelBackfillRequest]) (*connect.Response[v1.CancelBackfillResponse], error)
+	CancelBackfill(context.Context, *v1.CancelBackfillRequest) (*v1.CancelBackfillResponse, error)
 }
 
-// NewJobServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewJobServiceHandler(svc JobServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	jobServiceMethods := v1.File_carillon_v1_job_service_proto.Services().ByName("JobService").Methods()
-	jobServiceCreateJobHandler := connect.NewUnaryHandler(
-		JobServiceCreateJobProcedure,
-		svc.CreateJob,
-		connect.WithSchema(jobServiceMethods.ByName("CreateJob")),
-		connect.WithHandlerOptions(opts...),
+// RegisterJobServiceHandler registers svc as the carillon.v1.JobService implementation on server.
+func RegisterJobServiceHandler(server *connect.Server, svc JobServiceHandler) {
+	adapter := jobServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: jobServiceCreateJobSpec(), Handler: adapter.createJob},
+		connect.Method{Spec: jobServiceBatchCreateJobsSpec(), Handler: adapter.batchCreateJobs},
+		connect.Method{Spec: jobServiceGetJobSpec(), Handler: adapter.getJob},
+		connect.Method{Spec: jobServiceListJobsSpec(), Handler: adapter.listJobs},
+		connect.Method{Spec: jobServiceUpdateJobSpec(), Handler: adapter.updateJob},
+		connect.Method{Spec: jobServicePutJobSpec(), Handler: adapter.putJob},
+		connect.Method{Spec: jobServicePauseJobSpec(), Handler: adapter.pauseJob},
+		connect.Method{Spec: jobServiceResumeJobSpec(), Handler: adapter.resumeJob},
+		connect.Method{Spec: jobServicePreviewResumeSpec(), Handler: adapter.previewResume},
+		connect.Method{Spec: jobServiceDeleteJobSpec(), Handler: adapter.deleteJob},
+		connect.Method{Spec: jobServiceTriggerJobSpec(), Handler: adapter.triggerJob},
+		connect.Method{Spec: jobServiceGetJobHistorySpec(), Handler: adapter.getJobHistory},
+		connect.Method{Spec: jobServiceListOccurrencesSpec(), Handler: adapter.listOccurrences},
+		connect.Method{Spec: jobServiceBackfillJobSpec(), Handler: adapter.backfillJob},
+		connect.Method{Spec: jobServiceCancelBackfillSpec(), Handler: adapter.cancelBackfill},
 	)
-	jobServiceBatchCreateJobsHandler := connect.NewUnaryHandler(
-		JobServiceBatchCreateJobsProcedure,
-		svc.BatchCreateJobs,
-		connect.WithSchema(jobServiceMethods.ByName("BatchCreateJobs")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceGetJobHandler := connect.NewUnaryHandler(
-		JobServiceGetJobProcedure,
-		svc.GetJob,
-		connect.WithSchema(jobServiceMethods.ByName("GetJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceListJobsHandler := connect.NewUnaryHandler(
-		JobServiceListJobsProcedure,
-		svc.ListJobs,
-		connect.WithSchema(jobServiceMethods.ByName("ListJobs")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceUpdateJobHandler := connect.NewUnaryHandler(
-		JobServiceUpdateJobProcedure,
-		svc.UpdateJob,
-		connect.WithSchema(jobServiceMethods.ByName("UpdateJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServicePutJobHandler := connect.NewUnaryHandler(
-		JobServicePutJobProcedure,
-		svc.PutJob,
-		connect.WithSchema(jobServiceMethods.ByName("PutJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServicePauseJobHandler := connect.NewUnaryHandler(
-		JobServicePauseJobProcedure,
-		svc.PauseJob,
-		connect.WithSchema(jobServiceMethods.ByName("PauseJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceResumeJobHandler := connect.NewUnaryHandler(
-		JobServiceResumeJobProcedure,
-		svc.ResumeJob,
-		connect.WithSchema(jobServiceMethods.ByName("ResumeJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServicePreviewResumeHandler := connect.NewUnaryHandler(
-		JobServicePreviewResumeProcedure,
-		svc.PreviewResume,
-		connect.WithSchema(jobServiceMethods.ByName("PreviewResume")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceDeleteJobHandler := connect.NewUnaryHandler(
-		JobServiceDeleteJobProcedure,
-		svc.DeleteJob,
-		connect.WithSchema(jobServiceMethods.ByName("DeleteJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceTriggerJobHandler := connect.NewUnaryHandler(
-		JobServiceTriggerJobProcedure,
-		svc.TriggerJob,
-		connect.WithSchema(jobServiceMethods.ByName("TriggerJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceGetJobHistoryHandler := connect.NewUnaryHandler(
-		JobServiceGetJobHistoryProcedure,
-		svc.GetJobHistory,
-		connect.WithSchema(jobServiceMethods.ByName("GetJobHistory")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceListOccurrencesHandler := connect.NewUnaryHandler(
-		JobServiceListOccurrencesProcedure,
-		svc.ListOccurrences,
-		connect.WithSchema(jobServiceMethods.ByName("ListOccurrences")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceBackfillJobHandler := connect.NewUnaryHandler(
-		JobServiceBackfillJobProcedure,
-		svc.BackfillJob,
-		connect.WithSchema(jobServiceMethods.ByName("BackfillJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	jobServiceCancelBackfillHandler := connect.NewUnaryHandler(
-		JobServiceCancelBackfillProcedure,
-		svc.CancelBackfill,
-		connect.WithSchema(jobServiceMethods.ByName("CancelBackfill")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.JobService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case JobServiceCreateJobProcedure:
-			jobServiceCreateJobHandler.ServeHTTP(w, r)
-		case JobServiceBatchCreateJobsProcedure:
-			jobServiceBatchCreateJobsHandler.ServeHTTP(w, r)
-		case JobServiceGetJobProcedure:
-			jobServiceGetJobHandler.ServeHTTP(w, r)
-		case JobServiceListJobsProcedure:
-			jobServiceListJobsHandler.ServeHTTP(w, r)
-		case JobServiceUpdateJobProcedure:
-			jobServiceUpdateJobHandler.ServeHTTP(w, r)
-		case JobServicePutJobProcedure:
-			jobServicePutJobHandler.ServeHTTP(w, r)
-		case JobServicePauseJobProcedure:
-			jobServicePauseJobHandler.ServeHTTP(w, r)
-		case JobServiceResumeJobProcedure:
-			jobServiceResumeJobHandler.ServeHTTP(w, r)
-		case JobServicePreviewResumeProcedure:
-			jobServicePreviewResumeHandler.ServeHTTP(w, r)
-		case JobServiceDeleteJobProcedure:
-			jobServiceDeleteJobHandler.ServeHTTP(w, r)
-		case JobServiceTriggerJobProcedure:
-			jobServiceTriggerJobHandler.ServeHTTP(w, r)
-		case JobServiceGetJobHistoryProcedure:
-			jobServiceGetJobHistoryHandler.ServeHTTP(w, r)
-		case JobServiceListOccurrencesProcedure:
-			jobServiceListOccurrencesHandler.ServeHTTP(w, r)
-		case JobServiceBackfillJobProcedure:
-			jobServiceBackfillJobHandler.ServeHTTP(w, r)
-		case JobServiceCancelBackfillProcedure:
-			jobServiceCancelBackfillHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedJobServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedJobServiceHandler struct{}
 
-func (UnimplementedJobServiceHandler) CreateJob(context.Context, *connect.Request[v1.CreateJobRequest]) (*connect.Response[v1.CreateJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.CreateJob is not implemented"))
+func (UnimplementedJobServiceHandler) CreateJob(context.Context, *v1.CreateJobRequest) (*v1.CreateJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.CreateJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) BatchCreateJobs(context.Context, *connect.Request[v1.BatchCreateJobsRequest]) (*connect.Response[v1.BatchCreateJobsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.BatchCreateJobs is not implemented"))
+func (UnimplementedJobServiceHandler) BatchCreateJobs(context.Context, *v1.BatchCreateJobsRequest) (*v1.BatchCreateJobsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.BatchCreateJobs is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) GetJob(context.Context, *connect.Request[v1.GetJobRequest]) (*connect.Response[v1.GetJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.GetJob is not implemented"))
+func (UnimplementedJobServiceHandler) GetJob(context.Context, *v1.GetJobRequest) (*v1.GetJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.GetJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) ListJobs(context.Context, *connect.Request[v1.ListJobsRequest]) (*connect.Response[v1.ListJobsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.ListJobs is not implemented"))
+func (UnimplementedJobServiceHandler) ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.ListJobs is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) UpdateJob(context.Context, *connect.Request[v1.UpdateJobRequest]) (*connect.Response[v1.UpdateJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.UpdateJob is not implemented"))
+func (UnimplementedJobServiceHandler) UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.UpdateJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) PutJob(context.Context, *connect.Request[v1.PutJobRequest]) (*connect.Response[v1.PutJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.PutJob is not implemented"))
+func (UnimplementedJobServiceHandler) PutJob(context.Context, *v1.PutJobRequest) (*v1.PutJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.PutJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) PauseJob(context.Context, *connect.Request[v1.PauseJobRequest]) (*connect.Response[v1.PauseJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.PauseJob is not implemented"))
+func (UnimplementedJobServiceHandler) PauseJob(context.Context, *v1.PauseJobRequest) (*v1.PauseJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.PauseJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) ResumeJob(context.Context, *connect.Request[v1.ResumeJobRequest]) (*connect.Response[v1.ResumeJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.ResumeJob is not implemented"))
+func (UnimplementedJobServiceHandler) ResumeJob(context.Context, *v1.ResumeJobRequest) (*v1.ResumeJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.ResumeJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) PreviewResume(context.Context, *connect.Request[v1.PreviewResumeRequest]) (*connect.Response[v1.PreviewResumeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.PreviewResume is not implemented"))
+func (UnimplementedJobServiceHandler) PreviewResume(context.Context, *v1.PreviewResumeRequest) (*v1.PreviewResumeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.PreviewResume is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) DeleteJob(context.Context, *connect.Request[v1.DeleteJobRequest]) (*connect.Response[v1.DeleteJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.DeleteJob is not implemented"))
+func (UnimplementedJobServiceHandler) DeleteJob(context.Context, *v1.DeleteJobRequest) (*v1.DeleteJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.DeleteJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) TriggerJob(context.Context, *connect.Request[v1.TriggerJobRequest]) (*connect.Response[v1.TriggerJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.TriggerJob is not implemented"))
+func (UnimplementedJobServiceHandler) TriggerJob(context.Context, *v1.TriggerJobRequest) (*v1.TriggerJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.TriggerJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) GetJobHistory(context.Context, *connect.Request[v1.GetJobHistoryRequest]) (*connect.Response[v1.GetJobHistoryResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.GetJobHistory is not implemented"))
+func (UnimplementedJobServiceHandler) GetJobHistory(context.Context, *v1.GetJobHistoryRequest) (*v1.GetJobHistoryResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.GetJobHistory is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) ListOccurrences(context.Context, *connect.Request[v1.ListOccurrencesRequest]) (*connect.Response[v1.ListOccurrencesResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.ListOccurrences is not implemented"))
+func (UnimplementedJobServiceHandler) ListOccurrences(context.Context, *v1.ListOccurrencesRequest) (*v1.ListOccurrencesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.ListOccurrences is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) BackfillJob(context.Context, *connect.Request[v1.BackfillJobRequest]) (*connect.Response[v1.BackfillJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.BackfillJob is not implemented"))
+func (UnimplementedJobServiceHandler) BackfillJob(context.Context, *v1.BackfillJobRequest) (*v1.BackfillJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.BackfillJob is not implemented")
 }
 
-func (UnimplementedJobServiceHandler) CancelBackfill(context.Context, *connect.Request[v1.CancelBackfillRequest]) (*connect.Response[v1.CancelBackfillResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JobService.CancelBackfill is not implemented"))
+func (UnimplementedJobServiceHandler) CancelBackfill(context.Context, *v1.CancelBackfillRequest) (*v1.CancelBackfillResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JobService.CancelBackfill is not implemented")
+}
+
+type jobServiceClient struct {
+	client *connect.Client
+}
+
+func (c *jobServiceClient) CreateJob(ctx context.Context, req *v1.CreateJobRequest) (*v1.CreateJobResponse, error) {
+	var res v1.CreateJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceCreateJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) BatchCreateJobs(ctx context.Context, req *v1.BatchCreateJobsRequest) (*v1.BatchCreateJobsResponse, error) {
+	var res v1.BatchCreateJobsResponse
+	if err := c.client.CallUnary(ctx, jobServiceBatchCreateJobsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) GetJob(ctx context.Context, req *v1.GetJobRequest) (*v1.GetJobResponse, error) {
+	var res v1.GetJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceGetJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) ListJobs(ctx context.Context, req *v1.ListJobsRequest) (*v1.ListJobsResponse, error) {
+	var res v1.ListJobsResponse
+	if err := c.client.CallUnary(ctx, jobServiceListJobsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) UpdateJob(ctx context.Context, req *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error) {
+	var res v1.UpdateJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceUpdateJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) PutJob(ctx context.Context, req *v1.PutJobRequest) (*v1.PutJobResponse, error) {
+	var res v1.PutJobResponse
+	if err := c.client.CallUnary(ctx, jobServicePutJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) PauseJob(ctx context.Context, req *v1.PauseJobRequest) (*v1.PauseJobResponse, error) {
+	var res v1.PauseJobResponse
+	if err := c.client.CallUnary(ctx, jobServicePauseJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) ResumeJob(ctx context.Context, req *v1.ResumeJobRequest) (*v1.ResumeJobResponse, error) {
+	var res v1.ResumeJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceResumeJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) PreviewResume(ctx context.Context, req *v1.PreviewResumeRequest) (*v1.PreviewResumeResponse, error) {
+	var res v1.PreviewResumeResponse
+	if err := c.client.CallUnary(ctx, jobServicePreviewResumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) DeleteJob(ctx context.Context, req *v1.DeleteJobRequest) (*v1.DeleteJobResponse, error) {
+	var res v1.DeleteJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceDeleteJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) TriggerJob(ctx context.Context, req *v1.TriggerJobRequest) (*v1.TriggerJobResponse, error) {
+	var res v1.TriggerJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceTriggerJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) GetJobHistory(ctx context.Context, req *v1.GetJobHistoryRequest) (*v1.GetJobHistoryResponse, error) {
+	var res v1.GetJobHistoryResponse
+	if err := c.client.CallUnary(ctx, jobServiceGetJobHistorySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) ListOccurrences(ctx context.Context, req *v1.ListOccurrencesRequest) (*v1.ListOccurrencesResponse, error) {
+	var res v1.ListOccurrencesResponse
+	if err := c.client.CallUnary(ctx, jobServiceListOccurrencesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) BackfillJob(ctx context.Context, req *v1.BackfillJobRequest) (*v1.BackfillJobResponse, error) {
+	var res v1.BackfillJobResponse
+	if err := c.client.CallUnary(ctx, jobServiceBackfillJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *jobServiceClient) CancelBackfill(ctx context.Context, req *v1.CancelBackfillRequest) (*v1.CancelBackfillResponse, error) {
+	var res v1.CancelBackfillResponse
+	if err := c.client.CallUnary(ctx, jobServiceCancelBackfillSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type jobServiceHandler struct{ svc JobServiceHandler }
+
+func (h jobServiceHandler) createJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreateJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) batchCreateJobs(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.BatchCreateJobsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.BatchCreateJobs(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) getJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) listJobs(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListJobsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListJobs(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) updateJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UpdateJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) putJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PutJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PutJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) pauseJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PauseJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PauseJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) resumeJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ResumeJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResumeJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) previewResume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PreviewResumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PreviewResume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) deleteJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) triggerJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.TriggerJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.TriggerJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) getJobHistory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetJobHistoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetJobHistory(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) listOccurrences(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListOccurrencesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListOccurrences(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) backfillJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.BackfillJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.BackfillJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h jobServiceHandler) cancelBackfill(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CancelBackfillRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CancelBackfill(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

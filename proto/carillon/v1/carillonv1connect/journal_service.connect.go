@@ -5,52 +5,85 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// JournalServiceName is the fully-qualified name of the JournalService service.
 	JournalServiceName = "carillon.v1.JournalService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// JournalServiceRecordJournalProcedure is the fully-qualified name of the JournalService's
-	// RecordJournal RPC.
-	JournalServiceRecordJournalProcedure = "/carillon.v1.JournalService/RecordJournal"
-	// JournalServiceLoadJournalProcedure is the fully-qualified name of the JournalService's
-	// LoadJournal RPC.
-	JournalServiceLoadJournalProcedure = "/carillon.v1.JournalService/LoadJournal"
-	// JournalServiceAwaitJournalProcedure is the fully-qualified name of the JournalService's
-	// AwaitJournal RPC.
-	JournalServiceAwaitJournalProcedure = "/carillon.v1.JournalService/AwaitJournal"
-	// JournalServiceGetJournalProcedure is the fully-qualified name of the JournalService's GetJournal
+	// JournalServiceRecordJournalProcedure is the procedure name of the JournalService's RecordJournal
 	// RPC.
+	JournalServiceRecordJournalProcedure = "/carillon.v1.JournalService/RecordJournal"
+	// JournalServiceLoadJournalProcedure is the procedure name of the JournalService's LoadJournal RPC.
+	JournalServiceLoadJournalProcedure = "/carillon.v1.JournalService/LoadJournal"
+	// JournalServiceAwaitJournalProcedure is the procedure name of the JournalService's AwaitJournal
+	// RPC.
+	JournalServiceAwaitJournalProcedure = "/carillon.v1.JournalService/AwaitJournal"
+	// JournalServiceGetJournalProcedure is the procedure name of the JournalService's GetJournal RPC.
 	JournalServiceGetJournalProcedure = "/carillon.v1.JournalService/GetJournal"
-	// JournalServiceSignalExecutionProcedure is the fully-qualified name of the JournalService's
+	// JournalServiceSignalExecutionProcedure is the procedure name of the JournalService's
 	// SignalExecution RPC.
 	JournalServiceSignalExecutionProcedure = "/carillon.v1.JournalService/SignalExecution"
-	// JournalServiceSignalJobProcedure is the fully-qualified name of the JournalService's SignalJob
-	// RPC.
+	// JournalServiceSignalJobProcedure is the procedure name of the JournalService's SignalJob RPC.
 	JournalServiceSignalJobProcedure = "/carillon.v1.JournalService/SignalJob"
+)
+
+var (
+	journalServiceRecordJournalSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods().ByName("RecordJournal"),
+			Procedure:  JournalServiceRecordJournalProcedure,
+		}
+	})
+	journalServiceLoadJournalSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods().ByName("LoadJournal"),
+			Procedure:  JournalServiceLoadJournalProcedure,
+		}
+	})
+	journalServiceAwaitJournalSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods().ByName("AwaitJournal"),
+			Procedure:  JournalServiceAwaitJournalProcedure,
+		}
+	})
+	journalServiceGetJournalSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods().ByName("GetJournal"),
+			Procedure:  JournalServiceGetJournalProcedure,
+		}
+	})
+	journalServiceSignalExecutionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods().ByName("SignalExecution"),
+			Procedure:  JournalServiceSignalExecutionProcedure,
+		}
+	})
+	journalServiceSignalJobSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods().ByName("SignalJob"),
+			Procedure:  JournalServiceSignalJobProcedure,
+		}
+	})
 )
 
 // JournalServiceClient is a client for the carillon.v1.JournalService service.
@@ -60,116 +93,32 @@ type JournalServiceClient interface {
 	// again. For example, in REST:
 	//
 	//   POST /v1/workers/journal {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "name": "settle", "sleep": {"duration": "60s"}}]}
-	RecordJournal(context.Context, *connect.Request[v1.RecordJournalRequest]) (*connect.Response[v1.RecordJournalResponse], error)
+	RecordJournal(context.Context, *v1.RecordJournalRequest) (*v1.RecordJournalResponse, error)
 	// LoadJournal pages through the journal of a leased execution, without its signals. It fails with failed_precondition if the lease
 	// has ended.
-	LoadJournal(context.Context, *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error)
+	LoadJournal(context.Context, *v1.LoadJournalRequest) (*v1.LoadJournalResponse, error)
 	// AwaitJournal returns the outcomes of some entries in the journal of a leased execution. It is a long poll: if none of them has
 	// finished, it waits up to `wait` for the first. Sleeps and waits that have ended are finished by this call, in the order in which
 	// their signals, children and deadlines came. It fails with failed_precondition if the lease has ended.
-	AwaitJournal(context.Context, *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error)
+	AwaitJournal(context.Context, *v1.AwaitJournalRequest) (*v1.AwaitJournalResponse, error)
 	// GetJournal pages through the journal of an execution. Values and errors need the permission to read payloads.
-	GetJournal(context.Context, *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error)
+	GetJournal(context.Context, *v1.GetJournalRequest) (*v1.GetJournalResponse, error)
 	// SignalExecution stores a signal in an execution's journal, and resumes the execution if it waits for that signal. The signal may
 	// precede the wait, and even the first attempt. Repeating it succeeds, and the same name with another payload fails with
 	// already_exists. A new signal fails with failed_precondition if the execution has ended and is not a dead letter, if it is a
 	// workflow run, or if its journal is full.
-	SignalExecution(context.Context, *connect.Request[v1.SignalExecutionRequest]) (*connect.Response[v1.SignalExecutionResponse], error)
+	SignalExecution(context.Context, *v1.SignalExecutionRequest) (*v1.SignalExecutionResponse, error)
 	// SignalJob is SignalExecution for the scheduled execution of a one-shot job. It fails with failed_precondition for a recurring job,
 	// because a retry could reach another occurrence. For example, in REST:
 	//
 	//   POST /v1/jobs/order-42/signal {"name": "approved", "payloadJson": true}
-	SignalJob(context.Context, *connect.Request[v1.SignalJobRequest]) (*connect.Response[v1.SignalJobResponse], error)
+	SignalJob(context.Context, *v1.SignalJobRequest) (*v1.SignalJobResponse, error)
 }
 
-// NewJournalServiceClient constructs a client for the carillon.v1.JournalService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewJournalServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) JournalServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	journalServiceMethods := v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods()
-	return &journalServiceClient{
-		recordJournal: connect.NewClient[v1.RecordJournalRequest, v1.RecordJournalResponse](
-			httpClient,
-			baseURL+JournalServiceRecordJournalProcedure,
-			connect.WithSchema(journalServiceMethods.ByName("RecordJournal")),
-			connect.WithClientOptions(opts...),
-		),
-		loadJournal: connect.NewClient[v1.LoadJournalRequest, v1.LoadJournalResponse](
-			httpClient,
-			baseURL+JournalServiceLoadJournalProcedure,
-			connect.WithSchema(journalServiceMethods.ByName("LoadJournal")),
-			connect.WithClientOptions(opts...),
-		),
-		awaitJournal: connect.NewClient[v1.AwaitJournalRequest, v1.AwaitJournalResponse](
-			httpClient,
-			baseURL+JournalServiceAwaitJournalProcedure,
-			connect.WithSchema(journalServiceMethods.ByName("AwaitJournal")),
-			connect.WithClientOptions(opts...),
-		),
-		getJournal: connect.NewClient[v1.GetJournalRequest, v1.GetJournalResponse](
-			httpClient,
-			baseURL+JournalServiceGetJournalProcedure,
-			connect.WithSchema(journalServiceMethods.ByName("GetJournal")),
-			connect.WithClientOptions(opts...),
-		),
-		signalExecution: connect.NewClient[v1.SignalExecutionRequest, v1.SignalExecutionResponse](
-			httpClient,
-			baseURL+JournalServiceSignalExecutionProcedure,
-			connect.WithSchema(journalServiceMethods.ByName("SignalExecution")),
-			connect.WithClientOptions(opts...),
-		),
-		signalJob: connect.NewClient[v1.SignalJobRequest, v1.SignalJobResponse](
-			httpClient,
-			baseURL+JournalServiceSignalJobProcedure,
-			connect.WithSchema(journalServiceMethods.ByName("SignalJob")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// journalServiceClient implements JournalServiceClient.
-type journalServiceClient struct {
-	recordJournal   *connect.Client[v1.RecordJournalRequest, v1.RecordJournalResponse]
-	loadJournal     *connect.Client[v1.LoadJournalRequest, v1.LoadJournalResponse]
-	awaitJournal    *connect.Client[v1.AwaitJournalRequest, v1.AwaitJournalResponse]
-	getJournal      *connect.Client[v1.GetJournalRequest, v1.GetJournalResponse]
-	signalExecution *connect.Client[v1.SignalExecutionRequest, v1.SignalExecutionResponse]
-	signalJob       *connect.Client[v1.SignalJobRequest, v1.SignalJobResponse]
-}
-
-// RecordJournal calls carillon.v1.JournalService.RecordJournal.
-func (c *journalServiceClient) RecordJournal(ctx context.Context, req *connect.Request[v1.RecordJournalRequest]) (*connect.Response[v1.RecordJournalResponse], error) {
-	return c.recordJournal.CallUnary(ctx, req)
-}
-
-// LoadJournal calls carillon.v1.JournalService.LoadJournal.
-func (c *journalServiceClient) LoadJournal(ctx context.Context, req *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error) {
-	return c.loadJournal.CallUnary(ctx, req)
-}
-
-// AwaitJournal calls carillon.v1.JournalService.AwaitJournal.
-func (c *journalServiceClient) AwaitJournal(ctx context.Context, req *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error) {
-	return c.awaitJournal.CallUnary(ctx, req)
-}
-
-// GetJournal calls carillon.v1.JournalService.GetJournal.
-func (c *journalServiceClient) GetJournal(ctx context.Context, req *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error) {
-	return c.getJournal.CallUnary(ctx, req)
-}
-
-// SignalExecution calls carillon.v1.JournalService.SignalExecution.
-func (c *journalServiceClient) SignalExecution(ctx context.Context, req *connect.Request[v1.SignalExecutionRequest]) (*connect.Response[v1.SignalExecutionResponse], error) {
-	return c.signalExecution.CallUnary(ctx, req)
-}
-
-// SignalJob calls carillon.v1.JournalService.SignalJob.
-func (c *journalServiceClient) SignalJob(ctx context.Context, req *connect.Request[v1.SignalJobRequest]) (*connect.Response[v1.SignalJobResponse], error) {
-	return c.signalJob.CallUnary(ctx, req)
+// NewJournalServiceClient constructs a client for the carillon.v1.JournalService service. Multiple
+// service clients may share a single connect.Client.
+func NewJournalServiceClient(client *connect.Client) JournalServiceClient {
+	return &journalServiceClient{client: client}
 }
 
 // JournalServiceHandler is an implementation of the carillon.v1.JournalService service.
@@ -179,114 +128,191 @@ type JournalServiceHandler interface {
 	// again. For example, in REST:
 	//
 	//   POST /v1/workers/journal {"items": [{"executionId": "ID", "leaseToken": "TOKEN", "name": "settle", "sleep": {"duration": "60s"}}]}
-	RecordJournal(context.Context, *connect.Request[v1.RecordJournalRequest]) (*connect.Response[v1.RecordJournalResponse], error)
+	RecordJournal(context.Context, *v1.RecordJournalRequest) (*v1.RecordJournalResponse, error)
 	// LoadJournal pages through the journal of a leased execution, without its signals. It fails with failed_precondition if the lease
 	// has ended.
-	LoadJournal(context.Context, *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error)
+	LoadJournal(context.Context, *v1.LoadJournalRequest) (*v1.LoadJournalResponse, error)
 	// AwaitJournal returns the outcomes of some entries in the journal of a leased execution. It is a long poll: if none of them has
 	// finished, it waits up to `wait` for the first. Sleeps and waits that have ended are finished by this call, in the order in which
 	// their signals, children and deadlines came. It fails with failed_precondition if the lease has ended.
-	AwaitJournal(context.Context, *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error)
+	AwaitJournal(context.Context, *v1.AwaitJournalRequest) (*v1.AwaitJournalResponse, error)
 	// GetJournal pages through the journal of an execution. Values and errors need the permission to read payloads.
-	GetJournal(context.Context, *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error)
+	GetJournal(context.Context, *v1.GetJournalRequest) (*v1.GetJournalResponse, error)
 	// SignalExecution stores a signal in an execution's journal, and resumes the execution if it waits for that signal. The signal may
 	// precede the wait, and even the first attempt. Repeating it succeeds, and the same name with another payload fails with
 	// already_exists. A new signal fails with failed_precondition if the execution has ended and is not a dead letter, if it is a
 	// workflow run, or if its journal is full.
-	SignalExecution(context.Context, *connect.Request[v1.SignalExecutionRequest]) (*connect.Response[v1.SignalExecutionResponse], error)
+	SignalExecution(context.Context, *v1.SignalExecutionRequest) (*v1.SignalExecutionResponse, error)
 	// SignalJob is SignalExecution for the scheduled execution of a one-shot job. It fails with failed_precondition for a recurring job,
 	// because a retry could reach another occurrence. For example, in REST:
 	//
 	//   POST /v1/jobs/order-42/signal {"name": "approved", "payloadJson": true}
-	SignalJob(context.Context, *connect.Request[v1.SignalJobRequest]) (*connect.Response[v1.SignalJobResponse], error)
+	SignalJob(context.Context, *v1.SignalJobRequest) (*v1.SignalJobResponse, error)
 }
 
-// NewJournalServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewJournalServiceHandler(svc JournalServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	journalServiceMethods := v1.File_carillon_v1_journal_service_proto.Services().ByName("JournalService").Methods()
-	journalServiceRecordJournalHandler := connect.NewUnaryHandler(
-		JournalServiceRecordJournalProcedure,
-		svc.RecordJournal,
-		connect.WithSchema(journalServiceMethods.ByName("RecordJournal")),
-		connect.WithHandlerOptions(opts...),
+// RegisterJournalServiceHandler registers svc as the carillon.v1.JournalService implementation on
+// server.
+func RegisterJournalServiceHandler(server *connect.Server, svc JournalServiceHandler) {
+	adapter := journalServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: journalServiceRecordJournalSpec(), Handler: adapter.recordJournal},
+		connect.Method{Spec: journalServiceLoadJournalSpec(), Handler: adapter.loadJournal},
+		connect.Method{Spec: journalServiceAwaitJournalSpec(), Handler: adapter.awaitJournal},
+		connect.Method{Spec: journalServiceGetJournalSpec(), Handler: adapter.getJournal},
+		connect.Method{Spec: journalServiceSignalExecutionSpec(), Handler: adapter.signalExecution},
+		connect.Method{Spec: journalServiceSignalJobSpec(), Handler: adapter.signalJob},
 	)
-	journalServiceLoadJournalHandler := connect.NewUnaryHandler(
-		JournalServiceLoadJournalProcedure,
-		svc.LoadJournal,
-		connect.WithSchema(journalServiceMethods.ByName("LoadJournal")),
-		connect.WithHandlerOptions(opts...),
-	)
-	journalServiceAwaitJournalHandler := connect.NewUnaryHandler(
-		JournalServiceAwaitJournalProcedure,
-		svc.AwaitJournal,
-		connect.WithSchema(journalServiceMethods.ByName("AwaitJournal")),
-		connect.WithHandlerOptions(opts...),
-	)
-	journalServiceGetJournalHandler := connect.NewUnaryHandler(
-		JournalServiceGetJournalProcedure,
-		svc.GetJournal,
-		connect.WithSchema(journalServiceMethods.ByName("GetJournal")),
-		connect.WithHandlerOptions(opts...),
-	)
-	journalServiceSignalExecutionHandler := connect.NewUnaryHandler(
-		JournalServiceSignalExecutionProcedure,
-		svc.SignalExecution,
-		connect.WithSchema(journalServiceMethods.ByName("SignalExecution")),
-		connect.WithHandlerOptions(opts...),
-	)
-	journalServiceSignalJobHandler := connect.NewUnaryHandler(
-		JournalServiceSignalJobProcedure,
-		svc.SignalJob,
-		connect.WithSchema(journalServiceMethods.ByName("SignalJob")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.JournalService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case JournalServiceRecordJournalProcedure:
-			journalServiceRecordJournalHandler.ServeHTTP(w, r)
-		case JournalServiceLoadJournalProcedure:
-			journalServiceLoadJournalHandler.ServeHTTP(w, r)
-		case JournalServiceAwaitJournalProcedure:
-			journalServiceAwaitJournalHandler.ServeHTTP(w, r)
-		case JournalServiceGetJournalProcedure:
-			journalServiceGetJournalHandler.ServeHTTP(w, r)
-		case JournalServiceSignalExecutionProcedure:
-			journalServiceSignalExecutionHandler.ServeHTTP(w, r)
-		case JournalServiceSignalJobProcedure:
-			journalServiceSignalJobHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedJournalServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedJournalServiceHandler struct{}
 
-func (UnimplementedJournalServiceHandler) RecordJournal(context.Context, *connect.Request[v1.RecordJournalRequest]) (*connect.Response[v1.RecordJournalResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.RecordJournal is not implemented"))
+func (UnimplementedJournalServiceHandler) RecordJournal(context.Context, *v1.RecordJournalRequest) (*v1.RecordJournalResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JournalService.RecordJournal is not implemented")
 }
 
-func (UnimplementedJournalServiceHandler) LoadJournal(context.Context, *connect.Request[v1.LoadJournalRequest]) (*connect.Response[v1.LoadJournalResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.LoadJournal is not implemented"))
+func (UnimplementedJournalServiceHandler) LoadJournal(context.Context, *v1.LoadJournalRequest) (*v1.LoadJournalResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JournalService.LoadJournal is not implemented")
 }
 
-func (UnimplementedJournalServiceHandler) AwaitJournal(context.Context, *connect.Request[v1.AwaitJournalRequest]) (*connect.Response[v1.AwaitJournalResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.AwaitJournal is not implemented"))
+func (UnimplementedJournalServiceHandler) AwaitJournal(context.Context, *v1.AwaitJournalRequest) (*v1.AwaitJournalResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JournalService.AwaitJournal is not implemented")
 }
 
-func (UnimplementedJournalServiceHandler) GetJournal(context.Context, *connect.Request[v1.GetJournalRequest]) (*connect.Response[v1.GetJournalResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.GetJournal is not implemented"))
+func (UnimplementedJournalServiceHandler) GetJournal(context.Context, *v1.GetJournalRequest) (*v1.GetJournalResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JournalService.GetJournal is not implemented")
 }
 
-func (UnimplementedJournalServiceHandler) SignalExecution(context.Context, *connect.Request[v1.SignalExecutionRequest]) (*connect.Response[v1.SignalExecutionResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.SignalExecution is not implemented"))
+func (UnimplementedJournalServiceHandler) SignalExecution(context.Context, *v1.SignalExecutionRequest) (*v1.SignalExecutionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JournalService.SignalExecution is not implemented")
 }
 
-func (UnimplementedJournalServiceHandler) SignalJob(context.Context, *connect.Request[v1.SignalJobRequest]) (*connect.Response[v1.SignalJobResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.JournalService.SignalJob is not implemented"))
+func (UnimplementedJournalServiceHandler) SignalJob(context.Context, *v1.SignalJobRequest) (*v1.SignalJobResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.JournalService.SignalJob is not implemented")
+}
+
+type journalServiceClient struct {
+	client *connect.Client
+}
+
+func (c *journalServiceClient) RecordJournal(ctx context.Context, req *v1.RecordJournalRequest) (*v1.RecordJournalResponse, error) {
+	var res v1.RecordJournalResponse
+	if err := c.client.CallUnary(ctx, journalServiceRecordJournalSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *journalServiceClient) LoadJournal(ctx context.Context, req *v1.LoadJournalRequest) (*v1.LoadJournalResponse, error) {
+	var res v1.LoadJournalResponse
+	if err := c.client.CallUnary(ctx, journalServiceLoadJournalSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *journalServiceClient) AwaitJournal(ctx context.Context, req *v1.AwaitJournalRequest) (*v1.AwaitJournalResponse, error) {
+	var res v1.AwaitJournalResponse
+	if err := c.client.CallUnary(ctx, journalServiceAwaitJournalSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *journalServiceClient) GetJournal(ctx context.Context, req *v1.GetJournalRequest) (*v1.GetJournalResponse, error) {
+	var res v1.GetJournalResponse
+	if err := c.client.CallUnary(ctx, journalServiceGetJournalSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *journalServiceClient) SignalExecution(ctx context.Context, req *v1.SignalExecutionRequest) (*v1.SignalExecutionResponse, error) {
+	var res v1.SignalExecutionResponse
+	if err := c.client.CallUnary(ctx, journalServiceSignalExecutionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *journalServiceClient) SignalJob(ctx context.Context, req *v1.SignalJobRequest) (*v1.SignalJobResponse, error) {
+	var res v1.SignalJobResponse
+	if err := c.client.CallUnary(ctx, journalServiceSignalJobSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type journalServiceHandler struct{ svc JournalServiceHandler }
+
+func (h journalServiceHandler) recordJournal(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RecordJournalRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecordJournal(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h journalServiceHandler) loadJournal(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.LoadJournalRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.LoadJournal(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h journalServiceHandler) awaitJournal(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AwaitJournalRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AwaitJournal(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h journalServiceHandler) getJournal(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetJournalRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetJournal(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h journalServiceHandler) signalExecution(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SignalExecutionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SignalExecution(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h journalServiceHandler) signalJob(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SignalJobRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SignalJob(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,46 +5,67 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// PauseServiceName is the fully-qualified name of the PauseService service.
 	PauseServiceName = "carillon.v1.PauseService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// PauseServiceCreatePauseRuleProcedure is the fully-qualified name of the PauseService's
-	// CreatePauseRule RPC.
-	PauseServiceCreatePauseRuleProcedure = "/carillon.v1.PauseService/CreatePauseRule"
-	// PauseServiceGetPauseRuleProcedure is the fully-qualified name of the PauseService's GetPauseRule
+	// PauseServiceCreatePauseRuleProcedure is the procedure name of the PauseService's CreatePauseRule
 	// RPC.
+	PauseServiceCreatePauseRuleProcedure = "/carillon.v1.PauseService/CreatePauseRule"
+	// PauseServiceGetPauseRuleProcedure is the procedure name of the PauseService's GetPauseRule RPC.
 	PauseServiceGetPauseRuleProcedure = "/carillon.v1.PauseService/GetPauseRule"
-	// PauseServiceListPauseRulesProcedure is the fully-qualified name of the PauseService's
-	// ListPauseRules RPC.
+	// PauseServiceListPauseRulesProcedure is the procedure name of the PauseService's ListPauseRules
+	// RPC.
 	PauseServiceListPauseRulesProcedure = "/carillon.v1.PauseService/ListPauseRules"
-	// PauseServiceDeletePauseRuleProcedure is the fully-qualified name of the PauseService's
-	// DeletePauseRule RPC.
+	// PauseServiceDeletePauseRuleProcedure is the procedure name of the PauseService's DeletePauseRule
+	// RPC.
 	PauseServiceDeletePauseRuleProcedure = "/carillon.v1.PauseService/DeletePauseRule"
+)
+
+var (
+	pauseServiceCreatePauseRuleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_pause_service_proto.Services().ByName("PauseService").Methods().ByName("CreatePauseRule"),
+			Procedure:  PauseServiceCreatePauseRuleProcedure,
+		}
+	})
+	pauseServiceGetPauseRuleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_pause_service_proto.Services().ByName("PauseService").Methods().ByName("GetPauseRule"),
+			Procedure:  PauseServiceGetPauseRuleProcedure,
+		}
+	})
+	pauseServiceListPauseRulesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_pause_service_proto.Services().ByName("PauseService").Methods().ByName("ListPauseRules"),
+			Procedure:  PauseServiceListPauseRulesProcedure,
+		}
+	})
+	pauseServiceDeletePauseRuleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_pause_service_proto.Services().ByName("PauseService").Methods().ByName("DeletePauseRule"),
+			Procedure:  PauseServiceDeletePauseRuleProcedure,
+		}
+	})
 )
 
 // PauseServiceClient is a client for the carillon.v1.PauseService service.
@@ -54,80 +75,20 @@ type PauseServiceClient interface {
 	// 1,000 rules. For example, in REST:
 	//
 	//   POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
-	CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error)
+	CreatePauseRule(context.Context, *v1.CreatePauseRuleRequest) (*v1.CreatePauseRuleResponse, error)
 	// GetPauseRule returns a rule. It fails with not_found. In REST, the response body is the rule.
-	GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error)
+	GetPauseRule(context.Context, *v1.GetPauseRuleRequest) (*v1.GetPauseRuleResponse, error)
 	// ListPauseRules reads all rules in pages, ordered by id.
-	ListPauseRules(context.Context, *connect.Request[v1.ListPauseRulesRequest]) (*connect.Response[v1.ListPauseRulesResponse], error)
+	ListPauseRules(context.Context, *v1.ListPauseRulesRequest) (*v1.ListPauseRulesResponse, error)
 	// DeletePauseRule ends a pause. Jobs that no other pause applies to are resumed by a durable background task,
 	// following the resume policy. It fails with not_found, or with aborted if expected_version is stale.
-	DeletePauseRule(context.Context, *connect.Request[v1.DeletePauseRuleRequest]) (*connect.Response[v1.DeletePauseRuleResponse], error)
+	DeletePauseRule(context.Context, *v1.DeletePauseRuleRequest) (*v1.DeletePauseRuleResponse, error)
 }
 
-// NewPauseServiceClient constructs a client for the carillon.v1.PauseService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewPauseServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) PauseServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	pauseServiceMethods := v1.File_carillon_v1_pause_service_proto.Services().ByName("PauseService").Methods()
-	return &pauseServiceClient{
-		createPauseRule: connect.NewClient[v1.CreatePauseRuleRequest, v1.CreatePauseRuleResponse](
-			httpClient,
-			baseURL+PauseServiceCreatePauseRuleProcedure,
-			connect.WithSchema(pauseServiceMethods.ByName("CreatePauseRule")),
-			connect.WithClientOptions(opts...),
-		),
-		getPauseRule: connect.NewClient[v1.GetPauseRuleRequest, v1.GetPauseRuleResponse](
-			httpClient,
-			baseURL+PauseServiceGetPauseRuleProcedure,
-			connect.WithSchema(pauseServiceMethods.ByName("GetPauseRule")),
-			connect.WithClientOptions(opts...),
-		),
-		listPauseRules: connect.NewClient[v1.ListPauseRulesRequest, v1.ListPauseRulesResponse](
-			httpClient,
-			baseURL+PauseServiceListPauseRulesProcedure,
-			connect.WithSchema(pauseServiceMethods.ByName("ListPauseRules")),
-			connect.WithClientOptions(opts...),
-		),
-		deletePauseRule: connect.NewClient[v1.DeletePauseRuleRequest, v1.DeletePauseRuleResponse](
-			httpClient,
-			baseURL+PauseServiceDeletePauseRuleProcedure,
-			connect.WithSchema(pauseServiceMethods.ByName("DeletePauseRule")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// pauseServiceClient implements PauseServiceClient.
-type pauseServiceClient struct {
-	createPauseRule *connect.Client[v1.CreatePauseRuleRequest, v1.CreatePauseRuleResponse]
-	getPauseRule    *connect.Client[v1.GetPauseRuleRequest, v1.GetPauseRuleResponse]
-	listPauseRules  *connect.Client[v1.ListPauseRulesRequest, v1.ListPauseRulesResponse]
-	deletePauseRule *connect.Client[v1.DeletePauseRuleRequest, v1.DeletePauseRuleResponse]
-}
-
-// CreatePauseRule calls carillon.v1.PauseService.CreatePauseRule.
-func (c *pauseServiceClient) CreatePauseRule(ctx context.Context, req *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error) {
-	return c.createPauseRule.CallUnary(ctx, req)
-}
-
-// GetPauseRule calls carillon.v1.PauseService.GetPauseRule.
-func (c *pauseServiceClient) GetPauseRule(ctx context.Context, req *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error) {
-	return c.getPauseRule.CallUnary(ctx, req)
-}
-
-// ListPauseRules calls carillon.v1.PauseService.ListPauseRules.
-func (c *pauseServiceClient) ListPauseRules(ctx context.Context, req *connect.Request[v1.ListPauseRulesRequest]) (*connect.Response[v1.ListPauseRulesResponse], error) {
-	return c.listPauseRules.CallUnary(ctx, req)
-}
-
-// DeletePauseRule calls carillon.v1.PauseService.DeletePauseRule.
-func (c *pauseServiceClient) DeletePauseRule(ctx context.Context, req *connect.Request[v1.DeletePauseRuleRequest]) (*connect.Response[v1.DeletePauseRuleResponse], error) {
-	return c.deletePauseRule.CallUnary(ctx, req)
+// NewPauseServiceClient constructs a client for the carillon.v1.PauseService service. Multiple
+// service clients may share a single connect.Client.
+func NewPauseServiceClient(client *connect.Client) PauseServiceClient {
+	return &pauseServiceClient{client: client}
 }
 
 // PauseServiceHandler is an implementation of the carillon.v1.PauseService service.
@@ -137,78 +98,129 @@ type PauseServiceHandler interface {
 	// 1,000 rules. For example, in REST:
 	//
 	//   POST /v1/pauses {"id": "db-upgrade", "label": ["team=billing"], "reason": "database upgrade"}
-	CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error)
+	CreatePauseRule(context.Context, *v1.CreatePauseRuleRequest) (*v1.CreatePauseRuleResponse, error)
 	// GetPauseRule returns a rule. It fails with not_found. In REST, the response body is the rule.
-	GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error)
+	GetPauseRule(context.Context, *v1.GetPauseRuleRequest) (*v1.GetPauseRuleResponse, error)
 	// ListPauseRules reads all rules in pages, ordered by id.
-	ListPauseRules(context.Context, *connect.Request[v1.ListPauseRulesRequest]) (*connect.Response[v1.ListPauseRulesResponse], error)
+	ListPauseRules(context.Context, *v1.ListPauseRulesRequest) (*v1.ListPauseRulesResponse, error)
 	// DeletePauseRule ends a pause. Jobs that no other pause applies to are resumed by a durable background task,
 	// following the resume policy. It fails with not_found, or with aborted if expected_version is stale.
-	DeletePauseRule(context.Context, *connect.Request[v1.DeletePauseRuleRequest]) (*connect.Response[v1.DeletePauseRuleResponse], error)
+	DeletePauseRule(context.Context, *v1.DeletePauseRuleRequest) (*v1.DeletePauseRuleResponse, error)
 }
 
-// NewPauseServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewPauseServiceHandler(svc PauseServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	pauseServiceMethods := v1.File_carillon_v1_pause_service_proto.Services().ByName("PauseService").Methods()
-	pauseServiceCreatePauseRuleHandler := connect.NewUnaryHandler(
-		PauseServiceCreatePauseRuleProcedure,
-		svc.CreatePauseRule,
-		connect.WithSchema(pauseServiceMethods.ByName("CreatePauseRule")),
-		connect.WithHandlerOptions(opts...),
+// RegisterPauseServiceHandler registers svc as the carillon.v1.PauseService implementation on
+// server.
+func RegisterPauseServiceHandler(server *connect.Server, svc PauseServiceHandler) {
+	adapter := pauseServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: pauseServiceCreatePauseRuleSpec(), Handler: adapter.createPauseRule},
+		connect.Method{Spec: pauseServiceGetPauseRuleSpec(), Handler: adapter.getPauseRule},
+		connect.Method{Spec: pauseServiceListPauseRulesSpec(), Handler: adapter.listPauseRules},
+		connect.Method{Spec: pauseServiceDeletePauseRuleSpec(), Handler: adapter.deletePauseRule},
 	)
-	pauseServiceGetPauseRuleHandler := connect.NewUnaryHandler(
-		PauseServiceGetPauseRuleProcedure,
-		svc.GetPauseRule,
-		connect.WithSchema(pauseServiceMethods.ByName("GetPauseRule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	pauseServiceListPauseRulesHandler := connect.NewUnaryHandler(
-		PauseServiceListPauseRulesProcedure,
-		svc.ListPauseRules,
-		connect.WithSchema(pauseServiceMethods.ByName("ListPauseRules")),
-		connect.WithHandlerOptions(opts...),
-	)
-	pauseServiceDeletePauseRuleHandler := connect.NewUnaryHandler(
-		PauseServiceDeletePauseRuleProcedure,
-		svc.DeletePauseRule,
-		connect.WithSchema(pauseServiceMethods.ByName("DeletePauseRule")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.PauseService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case PauseServiceCreatePauseRuleProcedure:
-			pauseServiceCreatePauseRuleHandler.ServeHTTP(w, r)
-		case PauseServiceGetPauseRuleProcedure:
-			pauseServiceGetPauseRuleHandler.ServeHTTP(w, r)
-		case PauseServiceListPauseRulesProcedure:
-			pauseServiceListPauseRulesHandler.ServeHTTP(w, r)
-		case PauseServiceDeletePauseRuleProcedure:
-			pauseServiceDeletePauseRuleHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedPauseServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedPauseServiceHandler struct{}
 
-func (UnimplementedPauseServiceHandler) CreatePauseRule(context.Context, *connect.Request[v1.CreatePauseRuleRequest]) (*connect.Response[v1.CreatePauseRuleResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.PauseService.CreatePauseRule is not implemented"))
+func (UnimplementedPauseServiceHandler) CreatePauseRule(context.Context, *v1.CreatePauseRuleRequest) (*v1.CreatePauseRuleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.PauseService.CreatePauseRule is not implemented")
 }
 
-func (UnimplementedPauseServiceHandler) GetPauseRule(context.Context, *connect.Request[v1.GetPauseRuleRequest]) (*connect.Response[v1.GetPauseRuleResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.PauseService.GetPauseRule is not implemented"))
+func (UnimplementedPauseServiceHandler) GetPauseRule(context.Context, *v1.GetPauseRuleRequest) (*v1.GetPauseRuleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.PauseService.GetPauseRule is not implemented")
 }
 
-func (UnimplementedPauseServiceHandler) ListPauseRules(context.Context, *connect.Request[v1.ListPauseRulesRequest]) (*connect.Response[v1.ListPauseRulesResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.PauseService.ListPauseRules is not implemented"))
+func (UnimplementedPauseServiceHandler) ListPauseRules(context.Context, *v1.ListPauseRulesRequest) (*v1.ListPauseRulesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.PauseService.ListPauseRules is not implemented")
 }
 
-func (UnimplementedPauseServiceHandler) DeletePauseRule(context.Context, *connect.Request[v1.DeletePauseRuleRequest]) (*connect.Response[v1.DeletePauseRuleResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.PauseService.DeletePauseRule is not implemented"))
+func (UnimplementedPauseServiceHandler) DeletePauseRule(context.Context, *v1.DeletePauseRuleRequest) (*v1.DeletePauseRuleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.PauseService.DeletePauseRule is not implemented")
+}
+
+type pauseServiceClient struct {
+	client *connect.Client
+}
+
+func (c *pauseServiceClient) CreatePauseRule(ctx context.Context, req *v1.CreatePauseRuleRequest) (*v1.CreatePauseRuleResponse, error) {
+	var res v1.CreatePauseRuleResponse
+	if err := c.client.CallUnary(ctx, pauseServiceCreatePauseRuleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *pauseServiceClient) GetPauseRule(ctx context.Context, req *v1.GetPauseRuleRequest) (*v1.GetPauseRuleResponse, error) {
+	var res v1.GetPauseRuleResponse
+	if err := c.client.CallUnary(ctx, pauseServiceGetPauseRuleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *pauseServiceClient) ListPauseRules(ctx context.Context, req *v1.ListPauseRulesRequest) (*v1.ListPauseRulesResponse, error) {
+	var res v1.ListPauseRulesResponse
+	if err := c.client.CallUnary(ctx, pauseServiceListPauseRulesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *pauseServiceClient) DeletePauseRule(ctx context.Context, req *v1.DeletePauseRuleRequest) (*v1.DeletePauseRuleResponse, error) {
+	var res v1.DeletePauseRuleResponse
+	if err := c.client.CallUnary(ctx, pauseServiceDeletePauseRuleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type pauseServiceHandler struct{ svc PauseServiceHandler }
+
+func (h pauseServiceHandler) createPauseRule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreatePauseRuleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreatePauseRule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h pauseServiceHandler) getPauseRule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetPauseRuleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetPauseRule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h pauseServiceHandler) listPauseRules(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListPauseRulesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListPauseRules(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h pauseServiceHandler) deletePauseRule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeletePauseRuleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeletePauseRule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,47 +5,73 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// QueueServiceName is the fully-qualified name of the QueueService service.
 	QueueServiceName = "carillon.v1.QueueService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// QueueServiceCreateQueueProcedure is the fully-qualified name of the QueueService's CreateQueue
-	// RPC.
+	// QueueServiceCreateQueueProcedure is the procedure name of the QueueService's CreateQueue RPC.
 	QueueServiceCreateQueueProcedure = "/carillon.v1.QueueService/CreateQueue"
-	// QueueServiceGetQueueProcedure is the fully-qualified name of the QueueService's GetQueue RPC.
+	// QueueServiceGetQueueProcedure is the procedure name of the QueueService's GetQueue RPC.
 	QueueServiceGetQueueProcedure = "/carillon.v1.QueueService/GetQueue"
-	// QueueServiceListQueuesProcedure is the fully-qualified name of the QueueService's ListQueues RPC.
+	// QueueServiceListQueuesProcedure is the procedure name of the QueueService's ListQueues RPC.
 	QueueServiceListQueuesProcedure = "/carillon.v1.QueueService/ListQueues"
-	// QueueServiceUpdateQueueProcedure is the fully-qualified name of the QueueService's UpdateQueue
-	// RPC.
+	// QueueServiceUpdateQueueProcedure is the procedure name of the QueueService's UpdateQueue RPC.
 	QueueServiceUpdateQueueProcedure = "/carillon.v1.QueueService/UpdateQueue"
-	// QueueServiceDeleteQueueProcedure is the fully-qualified name of the QueueService's DeleteQueue
-	// RPC.
+	// QueueServiceDeleteQueueProcedure is the procedure name of the QueueService's DeleteQueue RPC.
 	QueueServiceDeleteQueueProcedure = "/carillon.v1.QueueService/DeleteQueue"
+)
+
+var (
+	queueServiceCreateQueueSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods().ByName("CreateQueue"),
+			Procedure:  QueueServiceCreateQueueProcedure,
+		}
+	})
+	queueServiceGetQueueSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods().ByName("GetQueue"),
+			Procedure:  QueueServiceGetQueueProcedure,
+		}
+	})
+	queueServiceListQueuesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods().ByName("ListQueues"),
+			Procedure:  QueueServiceListQueuesProcedure,
+		}
+	})
+	queueServiceUpdateQueueSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods().ByName("UpdateQueue"),
+			Procedure:  QueueServiceUpdateQueueProcedure,
+		}
+	})
+	queueServiceDeleteQueueSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods().ByName("DeleteQueue"),
+			Procedure:  QueueServiceDeleteQueueProcedure,
+		}
+	})
 )
 
 // QueueServiceClient is a client for the carillon.v1.QueueService service.
@@ -54,99 +80,27 @@ type QueueServiceClient interface {
 	// response; with different settings, it fails with already_exists. For example, in REST:
 	//
 	//   POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
-	CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error)
+	CreateQueue(context.Context, *v1.CreateQueueRequest) (*v1.CreateQueueResponse, error)
 	// GetQueue returns a queue's settings. It fails with not_found if the queue has none. In REST, the response body is
 	// the queue.
-	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
+	GetQueue(context.Context, *v1.GetQueueRequest) (*v1.GetQueueResponse, error)
 	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
 	// ready executions or, with all_states, running, retrying or dead ones. A queue without settings has version 0.
 	// A caller who is limited to some tenants gets the queues that these use, and those with settings that its grants name.
-	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
+	ListQueues(context.Context, *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error)
 	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
 	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version
 	// is stale.
-	UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error)
+	UpdateQueue(context.Context, *v1.UpdateQueueRequest) (*v1.UpdateQueueResponse, error)
 	// DeleteQueue removes a queue's settings. Its jobs and executions remain and use the default settings. It fails with
 	// not_found, with aborted if expected_version is stale, or with failed_precondition if the queue is paused.
-	DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error)
+	DeleteQueue(context.Context, *v1.DeleteQueueRequest) (*v1.DeleteQueueResponse, error)
 }
 
-// NewQueueServiceClient constructs a client for the carillon.v1.QueueService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) QueueServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	queueServiceMethods := v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods()
-	return &queueServiceClient{
-		createQueue: connect.NewClient[v1.CreateQueueRequest, v1.CreateQueueResponse](
-			httpClient,
-			baseURL+QueueServiceCreateQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("CreateQueue")),
-			connect.WithClientOptions(opts...),
-		),
-		getQueue: connect.NewClient[v1.GetQueueRequest, v1.GetQueueResponse](
-			httpClient,
-			baseURL+QueueServiceGetQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("GetQueue")),
-			connect.WithClientOptions(opts...),
-		),
-		listQueues: connect.NewClient[v1.ListQueuesRequest, v1.ListQueuesResponse](
-			httpClient,
-			baseURL+QueueServiceListQueuesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("ListQueues")),
-			connect.WithClientOptions(opts...),
-		),
-		updateQueue: connect.NewClient[v1.UpdateQueueRequest, v1.UpdateQueueResponse](
-			httpClient,
-			baseURL+QueueServiceUpdateQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("UpdateQueue")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteQueue: connect.NewClient[v1.DeleteQueueRequest, v1.DeleteQueueResponse](
-			httpClient,
-			baseURL+QueueServiceDeleteQueueProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("DeleteQueue")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// queueServiceClient implements QueueServiceClient.
-type queueServiceClient struct {
-	createQueue *connect.Client[v1.CreateQueueRequest, v1.CreateQueueResponse]
-	getQueue    *connect.Client[v1.GetQueueRequest, v1.GetQueueResponse]
-	listQueues  *connect.Client[v1.ListQueuesRequest, v1.ListQueuesResponse]
-	updateQueue *connect.Client[v1.UpdateQueueRequest, v1.UpdateQueueResponse]
-	deleteQueue *connect.Client[v1.DeleteQueueRequest, v1.DeleteQueueResponse]
-}
-
-// CreateQueue calls carillon.v1.QueueService.CreateQueue.
-func (c *queueServiceClient) CreateQueue(ctx context.Context, req *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error) {
-	return c.createQueue.CallUnary(ctx, req)
-}
-
-// GetQueue calls carillon.v1.QueueService.GetQueue.
-func (c *queueServiceClient) GetQueue(ctx context.Context, req *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error) {
-	return c.getQueue.CallUnary(ctx, req)
-}
-
-// ListQueues calls carillon.v1.QueueService.ListQueues.
-func (c *queueServiceClient) ListQueues(ctx context.Context, req *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error) {
-	return c.listQueues.CallUnary(ctx, req)
-}
-
-// UpdateQueue calls carillon.v1.QueueService.UpdateQueue.
-func (c *queueServiceClient) UpdateQueue(ctx context.Context, req *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error) {
-	return c.updateQueue.CallUnary(ctx, req)
-}
-
-// DeleteQueue calls carillon.v1.QueueService.DeleteQueue.
-func (c *queueServiceClient) DeleteQueue(ctx context.Context, req *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error) {
-	return c.deleteQueue.CallUnary(ctx, req)
+// NewQueueServiceClient constructs a client for the carillon.v1.QueueService service. Multiple
+// service clients may share a single connect.Client.
+func NewQueueServiceClient(client *connect.Client) QueueServiceClient {
+	return &queueServiceClient{client: client}
 }
 
 // QueueServiceHandler is an implementation of the carillon.v1.QueueService service.
@@ -155,97 +109,161 @@ type QueueServiceHandler interface {
 	// response; with different settings, it fails with already_exists. For example, in REST:
 	//
 	//   POST /v1/queues {"name": "email", "concurrency": 20, "startRate": {"starts": 100, "per": "60s"}}
-	CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error)
+	CreateQueue(context.Context, *v1.CreateQueueRequest) (*v1.CreateQueueResponse, error)
 	// GetQueue returns a queue's settings. It fails with not_found if the queue has none. In REST, the response body is
 	// the queue.
-	GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error)
+	GetQueue(context.Context, *v1.GetQueueRequest) (*v1.GetQueueResponse, error)
 	// ListQueues returns queues in pages, ordered by name. It includes queues that have settings and queues that have
 	// ready executions or, with all_states, running, retrying or dead ones. A queue without settings has version 0.
 	// A caller who is limited to some tenants gets the queues that these use, and those with settings that its grants name.
-	ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error)
+	ListQueues(context.Context, *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error)
 	// UpdateQueue changes the given settings (in REST, those in the body). Pausing or draining a queue that has no
 	// settings creates them, unless expected_version is set. It fails with not_found, or with aborted if expected_version
 	// is stale.
-	UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error)
+	UpdateQueue(context.Context, *v1.UpdateQueueRequest) (*v1.UpdateQueueResponse, error)
 	// DeleteQueue removes a queue's settings. Its jobs and executions remain and use the default settings. It fails with
 	// not_found, with aborted if expected_version is stale, or with failed_precondition if the queue is paused.
-	DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error)
+	DeleteQueue(context.Context, *v1.DeleteQueueRequest) (*v1.DeleteQueueResponse, error)
 }
 
-// NewQueueServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewQueueServiceHandler(svc QueueServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	queueServiceMethods := v1.File_carillon_v1_queue_service_proto.Services().ByName("QueueService").Methods()
-	queueServiceCreateQueueHandler := connect.NewUnaryHandler(
-		QueueServiceCreateQueueProcedure,
-		svc.CreateQueue,
-		connect.WithSchema(queueServiceMethods.ByName("CreateQueue")),
-		connect.WithHandlerOptions(opts...),
+// RegisterQueueServiceHandler registers svc as the carillon.v1.QueueService implementation on
+// server.
+func RegisterQueueServiceHandler(server *connect.Server, svc QueueServiceHandler) {
+	adapter := queueServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: queueServiceCreateQueueSpec(), Handler: adapter.createQueue},
+		connect.Method{Spec: queueServiceGetQueueSpec(), Handler: adapter.getQueue},
+		connect.Method{Spec: queueServiceListQueuesSpec(), Handler: adapter.listQueues},
+		connect.Method{Spec: queueServiceUpdateQueueSpec(), Handler: adapter.updateQueue},
+		connect.Method{Spec: queueServiceDeleteQueueSpec(), Handler: adapter.deleteQueue},
 	)
-	queueServiceGetQueueHandler := connect.NewUnaryHandler(
-		QueueServiceGetQueueProcedure,
-		svc.GetQueue,
-		connect.WithSchema(queueServiceMethods.ByName("GetQueue")),
-		connect.WithHandlerOptions(opts...),
-	)
-	queueServiceListQueuesHandler := connect.NewUnaryHandler(
-		QueueServiceListQueuesProcedure,
-		svc.ListQueues,
-		connect.WithSchema(queueServiceMethods.ByName("ListQueues")),
-		connect.WithHandlerOptions(opts...),
-	)
-	queueServiceUpdateQueueHandler := connect.NewUnaryHandler(
-		QueueServiceUpdateQueueProcedure,
-		svc.UpdateQueue,
-		connect.WithSchema(queueServiceMethods.ByName("UpdateQueue")),
-		connect.WithHandlerOptions(opts...),
-	)
-	queueServiceDeleteQueueHandler := connect.NewUnaryHandler(
-		QueueServiceDeleteQueueProcedure,
-		svc.DeleteQueue,
-		connect.WithSchema(queueServiceMethods.ByName("DeleteQueue")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.QueueService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case QueueServiceCreateQueueProcedure:
-			queueServiceCreateQueueHandler.ServeHTTP(w, r)
-		case QueueServiceGetQueueProcedure:
-			queueServiceGetQueueHandler.ServeHTTP(w, r)
-		case QueueServiceListQueuesProcedure:
-			queueServiceListQueuesHandler.ServeHTTP(w, r)
-		case QueueServiceUpdateQueueProcedure:
-			queueServiceUpdateQueueHandler.ServeHTTP(w, r)
-		case QueueServiceDeleteQueueProcedure:
-			queueServiceDeleteQueueHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedQueueServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedQueueServiceHandler struct{}
 
-func (UnimplementedQueueServiceHandler) CreateQueue(context.Context, *connect.Request[v1.CreateQueueRequest]) (*connect.Response[v1.CreateQueueResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.QueueService.CreateQueue is not implemented"))
+func (UnimplementedQueueServiceHandler) CreateQueue(context.Context, *v1.CreateQueueRequest) (*v1.CreateQueueResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.QueueService.CreateQueue is not implemented")
 }
 
-func (UnimplementedQueueServiceHandler) GetQueue(context.Context, *connect.Request[v1.GetQueueRequest]) (*connect.Response[v1.GetQueueResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.QueueService.GetQueue is not implemented"))
+func (UnimplementedQueueServiceHandler) GetQueue(context.Context, *v1.GetQueueRequest) (*v1.GetQueueResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.QueueService.GetQueue is not implemented")
 }
 
-func (UnimplementedQueueServiceHandler) ListQueues(context.Context, *connect.Request[v1.ListQueuesRequest]) (*connect.Response[v1.ListQueuesResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.QueueService.ListQueues is not implemented"))
+func (UnimplementedQueueServiceHandler) ListQueues(context.Context, *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.QueueService.ListQueues is not implemented")
 }
 
-func (UnimplementedQueueServiceHandler) UpdateQueue(context.Context, *connect.Request[v1.UpdateQueueRequest]) (*connect.Response[v1.UpdateQueueResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.QueueService.UpdateQueue is not implemented"))
+func (UnimplementedQueueServiceHandler) UpdateQueue(context.Context, *v1.UpdateQueueRequest) (*v1.UpdateQueueResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.QueueService.UpdateQueue is not implemented")
 }
 
-func (UnimplementedQueueServiceHandler) DeleteQueue(context.Context, *connect.Request[v1.DeleteQueueRequest]) (*connect.Response[v1.DeleteQueueResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.QueueService.DeleteQueue is not implemented"))
+func (UnimplementedQueueServiceHandler) DeleteQueue(context.Context, *v1.DeleteQueueRequest) (*v1.DeleteQueueResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.QueueService.DeleteQueue is not implemented")
+}
+
+type queueServiceClient struct {
+	client *connect.Client
+}
+
+func (c *queueServiceClient) CreateQueue(ctx context.Context, req *v1.CreateQueueRequest) (*v1.CreateQueueResponse, error) {
+	var res v1.CreateQueueResponse
+	if err := c.client.CallUnary(ctx, queueServiceCreateQueueSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *queueServiceClient) GetQueue(ctx context.Context, req *v1.GetQueueRequest) (*v1.GetQueueResponse, error) {
+	var res v1.GetQueueResponse
+	if err := c.client.CallUnary(ctx, queueServiceGetQueueSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *queueServiceClient) ListQueues(ctx context.Context, req *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
+	var res v1.ListQueuesResponse
+	if err := c.client.CallUnary(ctx, queueServiceListQueuesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *queueServiceClient) UpdateQueue(ctx context.Context, req *v1.UpdateQueueRequest) (*v1.UpdateQueueResponse, error) {
+	var res v1.UpdateQueueResponse
+	if err := c.client.CallUnary(ctx, queueServiceUpdateQueueSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *queueServiceClient) DeleteQueue(ctx context.Context, req *v1.DeleteQueueRequest) (*v1.DeleteQueueResponse, error) {
+	var res v1.DeleteQueueResponse
+	if err := c.client.CallUnary(ctx, queueServiceDeleteQueueSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type queueServiceHandler struct{ svc QueueServiceHandler }
+
+func (h queueServiceHandler) createQueue(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreateQueueRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateQueue(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h queueServiceHandler) getQueue(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetQueueRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetQueue(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h queueServiceHandler) listQueues(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListQueuesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListQueues(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h queueServiceHandler) updateQueue(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UpdateQueueRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateQueue(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h queueServiceHandler) deleteQueue(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteQueueRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteQueue(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

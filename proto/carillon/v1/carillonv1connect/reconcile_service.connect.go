@@ -5,37 +5,37 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ReconcileServiceName is the fully-qualified name of the ReconcileService service.
 	ReconcileServiceName = "carillon.v1.ReconcileService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ReconcileServiceReconcileProcedure is the fully-qualified name of the ReconcileService's
-	// Reconcile RPC.
+	// ReconcileServiceReconcileProcedure is the procedure name of the ReconcileService's Reconcile RPC.
 	ReconcileServiceReconcileProcedure = "/carillon.v1.ReconcileService/Reconcile"
+)
+
+var (
+	reconcileServiceReconcileSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_reconcile_service_proto.Services().ByName("ReconcileService").Methods().ByName("Reconcile"),
+			Procedure:  ReconcileServiceReconcileProcedure,
+		}
+	})
 )
 
 // ReconcileServiceClient is a client for the carillon.v1.ReconcileService service.
@@ -43,37 +43,13 @@ type ReconcileServiceClient interface {
 	// Reconcile evaluates each job's schedule, compares the occurrences in a time range with their recorded outcomes, and
 	// reports the gaps. It changes nothing. Each call does a bounded amount of work and reports only on that part, so follow
 	// next_page_token to the end and add up the pages. The call fails if a shard cannot be read.
-	Reconcile(context.Context, *connect.Request[v1.ReconcileRequest]) (*connect.Response[v1.ReconcileResponse], error)
+	Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error)
 }
 
-// NewReconcileServiceClient constructs a client for the carillon.v1.ReconcileService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewReconcileServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ReconcileServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	reconcileServiceMethods := v1.File_carillon_v1_reconcile_service_proto.Services().ByName("ReconcileService").Methods()
-	return &reconcileServiceClient{
-		reconcile: connect.NewClient[v1.ReconcileRequest, v1.ReconcileResponse](
-			httpClient,
-			baseURL+ReconcileServiceReconcileProcedure,
-			connect.WithSchema(reconcileServiceMethods.ByName("Reconcile")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// reconcileServiceClient implements ReconcileServiceClient.
-type reconcileServiceClient struct {
-	reconcile *connect.Client[v1.ReconcileRequest, v1.ReconcileResponse]
-}
-
-// Reconcile calls carillon.v1.ReconcileService.Reconcile.
-func (c *reconcileServiceClient) Reconcile(ctx context.Context, req *connect.Request[v1.ReconcileRequest]) (*connect.Response[v1.ReconcileResponse], error) {
-	return c.reconcile.CallUnary(ctx, req)
+// NewReconcileServiceClient constructs a client for the carillon.v1.ReconcileService service.
+// Multiple service clients may share a single connect.Client.
+func NewReconcileServiceClient(client *connect.Client) ReconcileServiceClient {
+	return &reconcileServiceClient{client: client}
 }
 
 // ReconcileServiceHandler is an implementation of the carillon.v1.ReconcileService service.
@@ -81,35 +57,47 @@ type ReconcileServiceHandler interface {
 	// Reconcile evaluates each job's schedule, compares the occurrences in a time range with their recorded outcomes, and
 	// reports the gaps. It changes nothing. Each call does a bounded amount of work and reports only on that part, so follow
 	// next_page_token to the end and add up the pages. The call fails if a shard cannot be read.
-	Reconcile(context.Context, *connect.Request[v1.ReconcileRequest]) (*connect.Response[v1.ReconcileResponse], error)
+	Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error)
 }
 
-// NewReconcileServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewReconcileServiceHandler(svc ReconcileServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	reconcileServiceMethods := v1.File_carillon_v1_reconcile_service_proto.Services().ByName("ReconcileService").Methods()
-	reconcileServiceReconcileHandler := connect.NewUnaryHandler(
-		ReconcileServiceReconcileProcedure,
-		svc.Reconcile,
-		connect.WithSchema(reconcileServiceMethods.ByName("Reconcile")),
-		connect.WithHandlerOptions(opts...),
+// RegisterReconcileServiceHandler registers svc as the carillon.v1.ReconcileService implementation
+// on server.
+func RegisterReconcileServiceHandler(server *connect.Server, svc ReconcileServiceHandler) {
+	adapter := reconcileServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: reconcileServiceReconcileSpec(), Handler: adapter.reconcile},
 	)
-	return "/carillon.v1.ReconcileService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ReconcileServiceReconcileProcedure:
-			reconcileServiceReconcileHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedReconcileServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedReconcileServiceHandler struct{}
 
-func (UnimplementedReconcileServiceHandler) Reconcile(context.Context, *connect.Request[v1.ReconcileRequest]) (*connect.Response[v1.ReconcileResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ReconcileService.Reconcile is not implemented"))
+func (UnimplementedReconcileServiceHandler) Reconcile(context.Context, *v1.ReconcileRequest) (*v1.ReconcileResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ReconcileService.Reconcile is not implemented")
+}
+
+type reconcileServiceClient struct {
+	client *connect.Client
+}
+
+func (c *reconcileServiceClient) Reconcile(ctx context.Context, req *v1.ReconcileRequest) (*v1.ReconcileResponse, error) {
+	var res v1.ReconcileResponse
+	if err := c.client.CallUnary(ctx, reconcileServiceReconcileSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type reconcileServiceHandler struct{ svc ReconcileServiceHandler }
+
+func (h reconcileServiceHandler) reconcile(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReconcileRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Reconcile(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

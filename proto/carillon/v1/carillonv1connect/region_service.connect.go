@@ -5,223 +5,233 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// RegionServiceName is the fully-qualified name of the RegionService service.
 	RegionServiceName = "carillon.v1.RegionService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// RegionServiceGetRegionsProcedure is the fully-qualified name of the RegionService's GetRegions
-	// RPC.
+	// RegionServiceGetRegionsProcedure is the procedure name of the RegionService's GetRegions RPC.
 	RegionServiceGetRegionsProcedure = "/carillon.v1.RegionService/GetRegions"
-	// RegionServiceSetRegionsProcedure is the fully-qualified name of the RegionService's SetRegions
-	// RPC.
+	// RegionServiceSetRegionsProcedure is the procedure name of the RegionService's SetRegions RPC.
 	RegionServiceSetRegionsProcedure = "/carillon.v1.RegionService/SetRegions"
-	// RegionServiceSwitchOverProcedure is the fully-qualified name of the RegionService's SwitchOver
-	// RPC.
+	// RegionServiceSwitchOverProcedure is the procedure name of the RegionService's SwitchOver RPC.
 	RegionServiceSwitchOverProcedure = "/carillon.v1.RegionService/SwitchOver"
-	// RegionServiceFailOverProcedure is the fully-qualified name of the RegionService's FailOver RPC.
+	// RegionServiceFailOverProcedure is the procedure name of the RegionService's FailOver RPC.
 	RegionServiceFailOverProcedure = "/carillon.v1.RegionService/FailOver"
+)
+
+var (
+	regionServiceGetRegionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_region_service_proto.Services().ByName("RegionService").Methods().ByName("GetRegions"),
+			Procedure:  RegionServiceGetRegionsProcedure,
+		}
+	})
+	regionServiceSetRegionsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_region_service_proto.Services().ByName("RegionService").Methods().ByName("SetRegions"),
+			Procedure:  RegionServiceSetRegionsProcedure,
+		}
+	})
+	regionServiceSwitchOverSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_region_service_proto.Services().ByName("RegionService").Methods().ByName("SwitchOver"),
+			Procedure:  RegionServiceSwitchOverProcedure,
+		}
+	})
+	regionServiceFailOverSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_region_service_proto.Services().ByName("RegionService").Methods().ByName("FailOver"),
+			Procedure:  RegionServiceFailOverProcedure,
+		}
+	})
 )
 
 // RegionServiceClient is a client for the carillon.v1.RegionService service.
 type RegionServiceClient interface {
 	// GetRegions returns the regions, the standbys' lag and the running switchover. A node that cannot reach the control plane
 	// responds from its copy.
-	GetRegions(context.Context, *connect.Request[v1.GetRegionsRequest]) (*connect.Response[v1.GetRegionsResponse], error)
+	GetRegions(context.Context, *v1.GetRegionsRequest) (*v1.GetRegionsResponse, error)
 	// SetRegions names the home and the standby region. Votes that are outside the home move there, as in a switchover.
 	//
 	// It fails with failed_precondition if a node has no region or runs a release without regions, if votes are outside the home
 	// and it has fewer than three running nodes, or during a switchover. A refusal changes nothing.
-	SetRegions(context.Context, *connect.Request[v1.SetRegionsRequest]) (*connect.Response[v1.SetRegionsResponse], error)
+	SetRegions(context.Context, *v1.SetRegionsRequest) (*v1.SetRegionsResponse, error)
 	// SwitchOver starts to move the home to a region without losing a write or a lease, and returns without waiting; follow it with
 	// GetRegions. Naming the other region reverses a running switchover. Naming the home, or the running one's target, changes nothing.
 	//
 	// It fails with failed_precondition if the region has fewer than three running nodes, or while a shard is being split.
-	SwitchOver(context.Context, *connect.Request[v1.SwitchOverRequest]) (*connect.Response[v1.SwitchOverResponse], error)
+	SwitchOver(context.Context, *v1.SwitchOverRequest) (*v1.SwitchOverResponse, error)
 	// FailOver makes the called node's region the home after the other region is lost. Writes that had not reached it are lost,
 	// the old home's nodes can never rejoin, and the cluster starts in quarantine. It returns the progress; call it again until the
 	// phase is done. The nodes restart on the way, so calls may fail with unavailable.
 	//
 	// It fails with failed_precondition if a working home is reachable, or if a shard has no copy and accept_lost_shards is not
 	// set. A refusal changes nothing.
-	FailOver(context.Context, *connect.Request[v1.FailOverRequest]) (*connect.Response[v1.FailOverResponse], error)
+	FailOver(context.Context, *v1.FailOverRequest) (*v1.FailOverResponse, error)
 }
 
-// NewRegionServiceClient constructs a client for the carillon.v1.RegionService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewRegionServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RegionServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	regionServiceMethods := v1.File_carillon_v1_region_service_proto.Services().ByName("RegionService").Methods()
-	return &regionServiceClient{
-		getRegions: connect.NewClient[v1.GetRegionsRequest, v1.GetRegionsResponse](
-			httpClient,
-			baseURL+RegionServiceGetRegionsProcedure,
-			connect.WithSchema(regionServiceMethods.ByName("GetRegions")),
-			connect.WithClientOptions(opts...),
-		),
-		setRegions: connect.NewClient[v1.SetRegionsRequest, v1.SetRegionsResponse](
-			httpClient,
-			baseURL+RegionServiceSetRegionsProcedure,
-			connect.WithSchema(regionServiceMethods.ByName("SetRegions")),
-			connect.WithClientOptions(opts...),
-		),
-		switchOver: connect.NewClient[v1.SwitchOverRequest, v1.SwitchOverResponse](
-			httpClient,
-			baseURL+RegionServiceSwitchOverProcedure,
-			connect.WithSchema(regionServiceMethods.ByName("SwitchOver")),
-			connect.WithClientOptions(opts...),
-		),
-		failOver: connect.NewClient[v1.FailOverRequest, v1.FailOverResponse](
-			httpClient,
-			baseURL+RegionServiceFailOverProcedure,
-			connect.WithSchema(regionServiceMethods.ByName("FailOver")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// regionServiceClient implements RegionServiceClient.
-type regionServiceClient struct {
-	getRegions *connect.Client[v1.GetRegionsRequest, v1.GetRegionsResponse]
-	setRegions *connect.Client[v1.SetRegionsRequest, v1.SetRegionsResponse]
-	switchOver *connect.Client[v1.SwitchOverRequest, v1.SwitchOverResponse]
-	failOver   *connect.Client[v1.FailOverRequest, v1.FailOverResponse]
-}
-
-// GetRegions calls carillon.v1.RegionService.GetRegions.
-func (c *regionServiceClient) GetRegions(ctx context.Context, req *connect.Request[v1.GetRegionsRequest]) (*connect.Response[v1.GetRegionsResponse], error) {
-	return c.getRegions.CallUnary(ctx, req)
-}
-
-// SetRegions calls carillon.v1.RegionService.SetRegions.
-func (c *regionServiceClient) SetRegions(ctx context.Context, req *connect.Request[v1.SetRegionsRequest]) (*connect.Response[v1.SetRegionsResponse], error) {
-	return c.setRegions.CallUnary(ctx, req)
-}
-
-// SwitchOver calls carillon.v1.RegionService.SwitchOver.
-func (c *regionServiceClient) SwitchOver(ctx context.Context, req *connect.Request[v1.SwitchOverRequest]) (*connect.Response[v1.SwitchOverResponse], error) {
-	return c.switchOver.CallUnary(ctx, req)
-}
-
-// FailOver calls carillon.v1.RegionService.FailOver.
-func (c *regionServiceClient) FailOver(ctx context.Context, req *connect.Request[v1.FailOverRequest]) (*connect.Response[v1.FailOverResponse], error) {
-	return c.failOver.CallUnary(ctx, req)
+// NewRegionServiceClient constructs a client for the carillon.v1.RegionService service. Multiple
+// service clients may share a single connect.Client.
+func NewRegionServiceClient(client *connect.Client) RegionServiceClient {
+	return &regionServiceClient{client: client}
 }
 
 // RegionServiceHandler is an implementation of the carillon.v1.RegionService service.
 type RegionServiceHandler interface {
 	// GetRegions returns the regions, the standbys' lag and the running switchover. A node that cannot reach the control plane
 	// responds from its copy.
-	GetRegions(context.Context, *connect.Request[v1.GetRegionsRequest]) (*connect.Response[v1.GetRegionsResponse], error)
+	GetRegions(context.Context, *v1.GetRegionsRequest) (*v1.GetRegionsResponse, error)
 	// SetRegions names the home and the standby region. Votes that are outside the home move there, as in a switchover.
 	//
 	// It fails with failed_precondition if a node has no region or runs a release without regions, if votes are outside the home
 	// and it has fewer than three running nodes, or during a switchover. A refusal changes nothing.
-	SetRegions(context.Context, *connect.Request[v1.SetRegionsRequest]) (*connect.Response[v1.SetRegionsResponse], error)
+	SetRegions(context.Context, *v1.SetRegionsRequest) (*v1.SetRegionsResponse, error)
 	// SwitchOver starts to move the home to a region without losing a write or a lease, and returns without waiting; follow it with
 	// GetRegions. Naming the other region reverses a running switchover. Naming the home, or the running one's target, changes nothing.
 	//
 	// It fails with failed_precondition if the region has fewer than three running nodes, or while a shard is being split.
-	SwitchOver(context.Context, *connect.Request[v1.SwitchOverRequest]) (*connect.Response[v1.SwitchOverResponse], error)
+	SwitchOver(context.Context, *v1.SwitchOverRequest) (*v1.SwitchOverResponse, error)
 	// FailOver makes the called node's region the home after the other region is lost. Writes that had not reached it are lost,
 	// the old home's nodes can never rejoin, and the cluster starts in quarantine. It returns the progress; call it again until the
 	// phase is done. The nodes restart on the way, so calls may fail with unavailable.
 	//
 	// It fails with failed_precondition if a working home is reachable, or if a shard has no copy and accept_lost_shards is not
 	// set. A refusal changes nothing.
-	FailOver(context.Context, *connect.Request[v1.FailOverRequest]) (*connect.Response[v1.FailOverResponse], error)
+	FailOver(context.Context, *v1.FailOverRequest) (*v1.FailOverResponse, error)
 }
 
-// NewRegionServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewRegionServiceHandler(svc RegionServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	regionServiceMethods := v1.File_carillon_v1_region_service_proto.Services().ByName("RegionService").Methods()
-	regionServiceGetRegionsHandler := connect.NewUnaryHandler(
-		RegionServiceGetRegionsProcedure,
-		svc.GetRegions,
-		connect.WithSchema(regionServiceMethods.ByName("GetRegions")),
-		connect.WithHandlerOptions(opts...),
+// RegisterRegionServiceHandler registers svc as the carillon.v1.RegionService implementation on
+// server.
+func RegisterRegionServiceHandler(server *connect.Server, svc RegionServiceHandler) {
+	adapter := regionServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: regionServiceGetRegionsSpec(), Handler: adapter.getRegions},
+		connect.Method{Spec: regionServiceSetRegionsSpec(), Handler: adapter.setRegions},
+		connect.Method{Spec: regionServiceSwitchOverSpec(), Handler: adapter.switchOver},
+		connect.Method{Spec: regionServiceFailOverSpec(), Handler: adapter.failOver},
 	)
-	regionServiceSetRegionsHandler := connect.NewUnaryHandler(
-		RegionServiceSetRegionsProcedure,
-		svc.SetRegions,
-		connect.WithSchema(regionServiceMethods.ByName("SetRegions")),
-		connect.WithHandlerOptions(opts...),
-	)
-	regionServiceSwitchOverHandler := connect.NewUnaryHandler(
-		RegionServiceSwitchOverProcedure,
-		svc.SwitchOver,
-		connect.WithSchema(regionServiceMethods.ByName("SwitchOver")),
-		connect.WithHandlerOptions(opts...),
-	)
-	regionServiceFailOverHandler := connect.NewUnaryHandler(
-		RegionServiceFailOverProcedure,
-		svc.FailOver,
-		connect.WithSchema(regionServiceMethods.ByName("FailOver")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.RegionService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case RegionServiceGetRegionsProcedure:
-			regionServiceGetRegionsHandler.ServeHTTP(w, r)
-		case RegionServiceSetRegionsProcedure:
-			regionServiceSetRegionsHandler.ServeHTTP(w, r)
-		case RegionServiceSwitchOverProcedure:
-			regionServiceSwitchOverHandler.ServeHTTP(w, r)
-		case RegionServiceFailOverProcedure:
-			regionServiceFailOverHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedRegionServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedRegionServiceHandler struct{}
 
-func (UnimplementedRegionServiceHandler) GetRegions(context.Context, *connect.Request[v1.GetRegionsRequest]) (*connect.Response[v1.GetRegionsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RegionService.GetRegions is not implemented"))
+func (UnimplementedRegionServiceHandler) GetRegions(context.Context, *v1.GetRegionsRequest) (*v1.GetRegionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RegionService.GetRegions is not implemented")
 }
 
-func (UnimplementedRegionServiceHandler) SetRegions(context.Context, *connect.Request[v1.SetRegionsRequest]) (*connect.Response[v1.SetRegionsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RegionService.SetRegions is not implemented"))
+func (UnimplementedRegionServiceHandler) SetRegions(context.Context, *v1.SetRegionsRequest) (*v1.SetRegionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RegionService.SetRegions is not implemented")
 }
 
-func (UnimplementedRegionServiceHandler) SwitchOver(context.Context, *connect.Request[v1.SwitchOverRequest]) (*connect.Response[v1.SwitchOverResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RegionService.SwitchOver is not implemented"))
+func (UnimplementedRegionServiceHandler) SwitchOver(context.Context, *v1.SwitchOverRequest) (*v1.SwitchOverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RegionService.SwitchOver is not implemented")
 }
 
-func (UnimplementedRegionServiceHandler) FailOver(context.Context, *connect.Request[v1.FailOverRequest]) (*connect.Response[v1.FailOverResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RegionService.FailOver is not implemented"))
+func (UnimplementedRegionServiceHandler) FailOver(context.Context, *v1.FailOverRequest) (*v1.FailOverResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RegionService.FailOver is not implemented")
+}
+
+type regionServiceClient struct {
+	client *connect.Client
+}
+
+func (c *regionServiceClient) GetRegions(ctx context.Context, req *v1.GetRegionsRequest) (*v1.GetRegionsResponse, error) {
+	var res v1.GetRegionsResponse
+	if err := c.client.CallUnary(ctx, regionServiceGetRegionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *regionServiceClient) SetRegions(ctx context.Context, req *v1.SetRegionsRequest) (*v1.SetRegionsResponse, error) {
+	var res v1.SetRegionsResponse
+	if err := c.client.CallUnary(ctx, regionServiceSetRegionsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *regionServiceClient) SwitchOver(ctx context.Context, req *v1.SwitchOverRequest) (*v1.SwitchOverResponse, error) {
+	var res v1.SwitchOverResponse
+	if err := c.client.CallUnary(ctx, regionServiceSwitchOverSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *regionServiceClient) FailOver(ctx context.Context, req *v1.FailOverRequest) (*v1.FailOverResponse, error) {
+	var res v1.FailOverResponse
+	if err := c.client.CallUnary(ctx, regionServiceFailOverSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type regionServiceHandler struct{ svc RegionServiceHandler }
+
+func (h regionServiceHandler) getRegions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetRegionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetRegions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h regionServiceHandler) setRegions(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SetRegionsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SetRegions(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h regionServiceHandler) switchOver(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SwitchOverRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SwitchOver(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h regionServiceHandler) failOver(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.FailOverRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.FailOver(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

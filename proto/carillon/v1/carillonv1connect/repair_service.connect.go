@@ -5,142 +5,137 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// RepairServiceName is the fully-qualified name of the RepairService service.
 	RepairServiceName = "carillon.v1.RepairService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// RepairServicePlanRepairProcedure is the fully-qualified name of the RepairService's PlanRepair
-	// RPC.
+	// RepairServicePlanRepairProcedure is the procedure name of the RepairService's PlanRepair RPC.
 	RepairServicePlanRepairProcedure = "/carillon.v1.RepairService/PlanRepair"
-	// RepairServiceApplyRepairProcedure is the fully-qualified name of the RepairService's ApplyRepair
-	// RPC.
+	// RepairServiceApplyRepairProcedure is the procedure name of the RepairService's ApplyRepair RPC.
 	RepairServiceApplyRepairProcedure = "/carillon.v1.RepairService/ApplyRepair"
+)
+
+var (
+	repairServicePlanRepairSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_repair_service_proto.Services().ByName("RepairService").Methods().ByName("PlanRepair"),
+			Procedure:  RepairServicePlanRepairProcedure,
+		}
+	})
+	repairServiceApplyRepairSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_repair_service_proto.Services().ByName("RepairService").Methods().ByName("ApplyRepair"),
+			Procedure:  RepairServiceApplyRepairProcedure,
+		}
+	})
 )
 
 // RepairServiceClient is a client for the carillon.v1.RepairService service.
 type RepairServiceClient interface {
 	// PlanRepair verifies shards and returns the steps that would repair them. It changes nothing. It reads every row, so
 	// allow it a generous deadline.
-	PlanRepair(context.Context, *connect.Request[v1.PlanRepairRequest]) (*connect.Response[v1.PlanRepairResponse], error)
+	PlanRepair(context.Context, *v1.PlanRepairRequest) (*v1.PlanRepairResponse, error)
 	// ApplyRepair plans the repair of one shard again, carries out the steps, records each in the audit log, and verifies
 	// the shard. It is safe to repeat, and to call concurrently.
-	ApplyRepair(context.Context, *connect.Request[v1.ApplyRepairRequest]) (*connect.Response[v1.ApplyRepairResponse], error)
+	ApplyRepair(context.Context, *v1.ApplyRepairRequest) (*v1.ApplyRepairResponse, error)
 }
 
-// NewRepairServiceClient constructs a client for the carillon.v1.RepairService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewRepairServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RepairServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	repairServiceMethods := v1.File_carillon_v1_repair_service_proto.Services().ByName("RepairService").Methods()
-	return &repairServiceClient{
-		planRepair: connect.NewClient[v1.PlanRepairRequest, v1.PlanRepairResponse](
-			httpClient,
-			baseURL+RepairServicePlanRepairProcedure,
-			connect.WithSchema(repairServiceMethods.ByName("PlanRepair")),
-			connect.WithClientOptions(opts...),
-		),
-		applyRepair: connect.NewClient[v1.ApplyRepairRequest, v1.ApplyRepairResponse](
-			httpClient,
-			baseURL+RepairServiceApplyRepairProcedure,
-			connect.WithSchema(repairServiceMethods.ByName("ApplyRepair")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// repairServiceClient implements RepairServiceClient.
-type repairServiceClient struct {
-	planRepair  *connect.Client[v1.PlanRepairRequest, v1.PlanRepairResponse]
-	applyRepair *connect.Client[v1.ApplyRepairRequest, v1.ApplyRepairResponse]
-}
-
-// PlanRepair calls carillon.v1.RepairService.PlanRepair.
-func (c *repairServiceClient) PlanRepair(ctx context.Context, req *connect.Request[v1.PlanRepairRequest]) (*connect.Response[v1.PlanRepairResponse], error) {
-	return c.planRepair.CallUnary(ctx, req)
-}
-
-// ApplyRepair calls carillon.v1.RepairService.ApplyRepair.
-func (c *repairServiceClient) ApplyRepair(ctx context.Context, req *connect.Request[v1.ApplyRepairRequest]) (*connect.Response[v1.ApplyRepairResponse], error) {
-	return c.applyRepair.CallUnary(ctx, req)
+// NewRepairServiceClient constructs a client for the carillon.v1.RepairService service. Multiple
+// service clients may share a single connect.Client.
+func NewRepairServiceClient(client *connect.Client) RepairServiceClient {
+	return &repairServiceClient{client: client}
 }
 
 // RepairServiceHandler is an implementation of the carillon.v1.RepairService service.
 type RepairServiceHandler interface {
 	// PlanRepair verifies shards and returns the steps that would repair them. It changes nothing. It reads every row, so
 	// allow it a generous deadline.
-	PlanRepair(context.Context, *connect.Request[v1.PlanRepairRequest]) (*connect.Response[v1.PlanRepairResponse], error)
+	PlanRepair(context.Context, *v1.PlanRepairRequest) (*v1.PlanRepairResponse, error)
 	// ApplyRepair plans the repair of one shard again, carries out the steps, records each in the audit log, and verifies
 	// the shard. It is safe to repeat, and to call concurrently.
-	ApplyRepair(context.Context, *connect.Request[v1.ApplyRepairRequest]) (*connect.Response[v1.ApplyRepairResponse], error)
+	ApplyRepair(context.Context, *v1.ApplyRepairRequest) (*v1.ApplyRepairResponse, error)
 }
 
-// NewRepairServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewRepairServiceHandler(svc RepairServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	repairServiceMethods := v1.File_carillon_v1_repair_service_proto.Services().ByName("RepairService").Methods()
-	repairServicePlanRepairHandler := connect.NewUnaryHandler(
-		RepairServicePlanRepairProcedure,
-		svc.PlanRepair,
-		connect.WithSchema(repairServiceMethods.ByName("PlanRepair")),
-		connect.WithHandlerOptions(opts...),
+// RegisterRepairServiceHandler registers svc as the carillon.v1.RepairService implementation on
+// server.
+func RegisterRepairServiceHandler(server *connect.Server, svc RepairServiceHandler) {
+	adapter := repairServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: repairServicePlanRepairSpec(), Handler: adapter.planRepair},
+		connect.Method{Spec: repairServiceApplyRepairSpec(), Handler: adapter.applyRepair},
 	)
-	repairServiceApplyRepairHandler := connect.NewUnaryHandler(
-		RepairServiceApplyRepairProcedure,
-		svc.ApplyRepair,
-		connect.WithSchema(repairServiceMethods.ByName("ApplyRepair")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.RepairService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case RepairServicePlanRepairProcedure:
-			repairServicePlanRepairHandler.ServeHTTP(w, r)
-		case RepairServiceApplyRepairProcedure:
-			repairServiceApplyRepairHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedRepairServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedRepairServiceHandler struct{}
 
-func (UnimplementedRepairServiceHandler) PlanRepair(context.Context, *connect.Request[v1.PlanRepairRequest]) (*connect.Response[v1.PlanRepairResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RepairService.PlanRepair is not implemented"))
+func (UnimplementedRepairServiceHandler) PlanRepair(context.Context, *v1.PlanRepairRequest) (*v1.PlanRepairResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RepairService.PlanRepair is not implemented")
 }
 
-func (UnimplementedRepairServiceHandler) ApplyRepair(context.Context, *connect.Request[v1.ApplyRepairRequest]) (*connect.Response[v1.ApplyRepairResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RepairService.ApplyRepair is not implemented"))
+func (UnimplementedRepairServiceHandler) ApplyRepair(context.Context, *v1.ApplyRepairRequest) (*v1.ApplyRepairResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RepairService.ApplyRepair is not implemented")
+}
+
+type repairServiceClient struct {
+	client *connect.Client
+}
+
+func (c *repairServiceClient) PlanRepair(ctx context.Context, req *v1.PlanRepairRequest) (*v1.PlanRepairResponse, error) {
+	var res v1.PlanRepairResponse
+	if err := c.client.CallUnary(ctx, repairServicePlanRepairSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *repairServiceClient) ApplyRepair(ctx context.Context, req *v1.ApplyRepairRequest) (*v1.ApplyRepairResponse, error) {
+	var res v1.ApplyRepairResponse
+	if err := c.client.CallUnary(ctx, repairServiceApplyRepairSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type repairServiceHandler struct{ svc RepairServiceHandler }
+
+func (h repairServiceHandler) planRepair(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PlanRepairRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PlanRepair(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h repairServiceHandler) applyRepair(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ApplyRepairRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ApplyRepair(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

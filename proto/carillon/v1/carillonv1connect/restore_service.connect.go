@@ -5,148 +5,145 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// RestoreServiceName is the fully-qualified name of the RestoreService service.
 	RestoreServiceName = "carillon.v1.RestoreService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// RestoreServiceGetQuarantineProcedure is the fully-qualified name of the RestoreService's
-	// GetQuarantine RPC.
+	// RestoreServiceGetQuarantineProcedure is the procedure name of the RestoreService's GetQuarantine
+	// RPC.
 	RestoreServiceGetQuarantineProcedure = "/carillon.v1.RestoreService/GetQuarantine"
-	// RestoreServiceReleaseQuarantineProcedure is the fully-qualified name of the RestoreService's
+	// RestoreServiceReleaseQuarantineProcedure is the procedure name of the RestoreService's
 	// ReleaseQuarantine RPC.
 	RestoreServiceReleaseQuarantineProcedure = "/carillon.v1.RestoreService/ReleaseQuarantine"
+)
+
+var (
+	restoreServiceGetQuarantineSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_restore_service_proto.Services().ByName("RestoreService").Methods().ByName("GetQuarantine"),
+			Procedure:  RestoreServiceGetQuarantineProcedure,
+		}
+	})
+	restoreServiceReleaseQuarantineSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_restore_service_proto.Services().ByName("RestoreService").Methods().ByName("ReleaseQuarantine"),
+			Procedure:  RestoreServiceReleaseQuarantineProcedure,
+		}
+	})
 )
 
 // RestoreServiceClient is a client for the carillon.v1.RestoreService service.
 type RestoreServiceClient interface {
 	// GetQuarantine reports whether the cluster is in quarantine. Before a release it counts the work that may already
 	// have run, and afterwards it reports the release's progress.
-	GetQuarantine(context.Context, *connect.Request[v1.GetQuarantineRequest]) (*connect.Response[v1.GetQuarantineResponse], error)
+	GetQuarantine(context.Context, *v1.GetQuarantineRequest) (*v1.GetQuarantineResponse, error)
 	// ReleaseQuarantine begins the release and waits up to two seconds for it to finish. The release then continues in
 	// the background, also after a restart or a change of leader. Each shard starts firing when its part is done.
 	//
 	// The call can be repeated. It fails with failed_precondition if the cluster was not restored, or if a release with
 	// another mode or time has begun. After any other error, repeat it, because some shards may not have begun.
-	ReleaseQuarantine(context.Context, *connect.Request[v1.ReleaseQuarantineRequest]) (*connect.Response[v1.ReleaseQuarantineResponse], error)
+	ReleaseQuarantine(context.Context, *v1.ReleaseQuarantineRequest) (*v1.ReleaseQuarantineResponse, error)
 }
 
-// NewRestoreServiceClient constructs a client for the carillon.v1.RestoreService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewRestoreServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RestoreServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	restoreServiceMethods := v1.File_carillon_v1_restore_service_proto.Services().ByName("RestoreService").Methods()
-	return &restoreServiceClient{
-		getQuarantine: connect.NewClient[v1.GetQuarantineRequest, v1.GetQuarantineResponse](
-			httpClient,
-			baseURL+RestoreServiceGetQuarantineProcedure,
-			connect.WithSchema(restoreServiceMethods.ByName("GetQuarantine")),
-			connect.WithClientOptions(opts...),
-		),
-		releaseQuarantine: connect.NewClient[v1.ReleaseQuarantineRequest, v1.ReleaseQuarantineResponse](
-			httpClient,
-			baseURL+RestoreServiceReleaseQuarantineProcedure,
-			connect.WithSchema(restoreServiceMethods.ByName("ReleaseQuarantine")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// restoreServiceClient implements RestoreServiceClient.
-type restoreServiceClient struct {
-	getQuarantine     *connect.Client[v1.GetQuarantineRequest, v1.GetQuarantineResponse]
-	releaseQuarantine *connect.Client[v1.ReleaseQuarantineRequest, v1.ReleaseQuarantineResponse]
-}
-
-// GetQuarantine calls carillon.v1.RestoreService.GetQuarantine.
-func (c *restoreServiceClient) GetQuarantine(ctx context.Context, req *connect.Request[v1.GetQuarantineRequest]) (*connect.Response[v1.GetQuarantineResponse], error) {
-	return c.getQuarantine.CallUnary(ctx, req)
-}
-
-// ReleaseQuarantine calls carillon.v1.RestoreService.ReleaseQuarantine.
-func (c *restoreServiceClient) ReleaseQuarantine(ctx context.Context, req *connect.Request[v1.ReleaseQuarantineRequest]) (*connect.Response[v1.ReleaseQuarantineResponse], error) {
-	return c.releaseQuarantine.CallUnary(ctx, req)
+// NewRestoreServiceClient constructs a client for the carillon.v1.RestoreService service. Multiple
+// service clients may share a single connect.Client.
+func NewRestoreServiceClient(client *connect.Client) RestoreServiceClient {
+	return &restoreServiceClient{client: client}
 }
 
 // RestoreServiceHandler is an implementation of the carillon.v1.RestoreService service.
 type RestoreServiceHandler interface {
 	// GetQuarantine reports whether the cluster is in quarantine. Before a release it counts the work that may already
 	// have run, and afterwards it reports the release's progress.
-	GetQuarantine(context.Context, *connect.Request[v1.GetQuarantineRequest]) (*connect.Response[v1.GetQuarantineResponse], error)
+	GetQuarantine(context.Context, *v1.GetQuarantineRequest) (*v1.GetQuarantineResponse, error)
 	// ReleaseQuarantine begins the release and waits up to two seconds for it to finish. The release then continues in
 	// the background, also after a restart or a change of leader. Each shard starts firing when its part is done.
 	//
 	// The call can be repeated. It fails with failed_precondition if the cluster was not restored, or if a release with
 	// another mode or time has begun. After any other error, repeat it, because some shards may not have begun.
-	ReleaseQuarantine(context.Context, *connect.Request[v1.ReleaseQuarantineRequest]) (*connect.Response[v1.ReleaseQuarantineResponse], error)
+	ReleaseQuarantine(context.Context, *v1.ReleaseQuarantineRequest) (*v1.ReleaseQuarantineResponse, error)
 }
 
-// NewRestoreServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewRestoreServiceHandler(svc RestoreServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	restoreServiceMethods := v1.File_carillon_v1_restore_service_proto.Services().ByName("RestoreService").Methods()
-	restoreServiceGetQuarantineHandler := connect.NewUnaryHandler(
-		RestoreServiceGetQuarantineProcedure,
-		svc.GetQuarantine,
-		connect.WithSchema(restoreServiceMethods.ByName("GetQuarantine")),
-		connect.WithHandlerOptions(opts...),
+// RegisterRestoreServiceHandler registers svc as the carillon.v1.RestoreService implementation on
+// server.
+func RegisterRestoreServiceHandler(server *connect.Server, svc RestoreServiceHandler) {
+	adapter := restoreServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: restoreServiceGetQuarantineSpec(), Handler: adapter.getQuarantine},
+		connect.Method{Spec: restoreServiceReleaseQuarantineSpec(), Handler: adapter.releaseQuarantine},
 	)
-	restoreServiceReleaseQuarantineHandler := connect.NewUnaryHandler(
-		RestoreServiceReleaseQuarantineProcedure,
-		svc.ReleaseQuarantine,
-		connect.WithSchema(restoreServiceMethods.ByName("ReleaseQuarantine")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.RestoreService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case RestoreServiceGetQuarantineProcedure:
-			restoreServiceGetQuarantineHandler.ServeHTTP(w, r)
-		case RestoreServiceReleaseQuarantineProcedure:
-			restoreServiceReleaseQuarantineHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedRestoreServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedRestoreServiceHandler struct{}
 
-func (UnimplementedRestoreServiceHandler) GetQuarantine(context.Context, *connect.Request[v1.GetQuarantineRequest]) (*connect.Response[v1.GetQuarantineResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RestoreService.GetQuarantine is not implemented"))
+func (UnimplementedRestoreServiceHandler) GetQuarantine(context.Context, *v1.GetQuarantineRequest) (*v1.GetQuarantineResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RestoreService.GetQuarantine is not implemented")
 }
 
-func (UnimplementedRestoreServiceHandler) ReleaseQuarantine(context.Context, *connect.Request[v1.ReleaseQuarantineRequest]) (*connect.Response[v1.ReleaseQuarantineResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.RestoreService.ReleaseQuarantine is not implemented"))
+func (UnimplementedRestoreServiceHandler) ReleaseQuarantine(context.Context, *v1.ReleaseQuarantineRequest) (*v1.ReleaseQuarantineResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.RestoreService.ReleaseQuarantine is not implemented")
+}
+
+type restoreServiceClient struct {
+	client *connect.Client
+}
+
+func (c *restoreServiceClient) GetQuarantine(ctx context.Context, req *v1.GetQuarantineRequest) (*v1.GetQuarantineResponse, error) {
+	var res v1.GetQuarantineResponse
+	if err := c.client.CallUnary(ctx, restoreServiceGetQuarantineSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *restoreServiceClient) ReleaseQuarantine(ctx context.Context, req *v1.ReleaseQuarantineRequest) (*v1.ReleaseQuarantineResponse, error) {
+	var res v1.ReleaseQuarantineResponse
+	if err := c.client.CallUnary(ctx, restoreServiceReleaseQuarantineSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type restoreServiceHandler struct{ svc RestoreServiceHandler }
+
+func (h restoreServiceHandler) getQuarantine(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetQuarantineRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetQuarantine(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h restoreServiceHandler) releaseQuarantine(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReleaseQuarantineRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReleaseQuarantine(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

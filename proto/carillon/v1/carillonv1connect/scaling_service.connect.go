@@ -5,109 +5,98 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ScalingServiceName is the fully-qualified name of the ScalingService service.
 	ScalingServiceName = "carillon.v1.ScalingService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ScalingServiceGetQueueDemandProcedure is the fully-qualified name of the ScalingService's
+	// ScalingServiceGetQueueDemandProcedure is the procedure name of the ScalingService's
 	// GetQueueDemand RPC.
 	ScalingServiceGetQueueDemandProcedure = "/carillon.v1.ScalingService/GetQueueDemand"
+)
+
+var (
+	scalingServiceGetQueueDemandSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_scaling_service_proto.Services().ByName("ScalingService").Methods().ByName("GetQueueDemand"),
+			Procedure:  ScalingServiceGetQueueDemandProcedure,
+		}
+	})
 )
 
 // ScalingServiceClient is a client for the carillon.v1.ScalingService service.
 type ScalingServiceClient interface {
 	// GetQueueDemand counts a queue's executions that are running or could start now, given its pauses and limits. An idle or
 	// unknown queue has a demand of 0. If a shard cannot be read, the call fails with unavailable instead of counting too few.
-	GetQueueDemand(context.Context, *connect.Request[v1.GetQueueDemandRequest]) (*connect.Response[v1.GetQueueDemandResponse], error)
+	GetQueueDemand(context.Context, *v1.GetQueueDemandRequest) (*v1.GetQueueDemandResponse, error)
 }
 
-// NewScalingServiceClient constructs a client for the carillon.v1.ScalingService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewScalingServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ScalingServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	scalingServiceMethods := v1.File_carillon_v1_scaling_service_proto.Services().ByName("ScalingService").Methods()
-	return &scalingServiceClient{
-		getQueueDemand: connect.NewClient[v1.GetQueueDemandRequest, v1.GetQueueDemandResponse](
-			httpClient,
-			baseURL+ScalingServiceGetQueueDemandProcedure,
-			connect.WithSchema(scalingServiceMethods.ByName("GetQueueDemand")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// scalingServiceClient implements ScalingServiceClient.
-type scalingServiceClient struct {
-	getQueueDemand *connect.Client[v1.GetQueueDemandRequest, v1.GetQueueDemandResponse]
-}
-
-// GetQueueDemand calls carillon.v1.ScalingService.GetQueueDemand.
-func (c *scalingServiceClient) GetQueueDemand(ctx context.Context, req *connect.Request[v1.GetQueueDemandRequest]) (*connect.Response[v1.GetQueueDemandResponse], error) {
-	return c.getQueueDemand.CallUnary(ctx, req)
+// NewScalingServiceClient constructs a client for the carillon.v1.ScalingService service. Multiple
+// service clients may share a single connect.Client.
+func NewScalingServiceClient(client *connect.Client) ScalingServiceClient {
+	return &scalingServiceClient{client: client}
 }
 
 // ScalingServiceHandler is an implementation of the carillon.v1.ScalingService service.
 type ScalingServiceHandler interface {
 	// GetQueueDemand counts a queue's executions that are running or could start now, given its pauses and limits. An idle or
 	// unknown queue has a demand of 0. If a shard cannot be read, the call fails with unavailable instead of counting too few.
-	GetQueueDemand(context.Context, *connect.Request[v1.GetQueueDemandRequest]) (*connect.Response[v1.GetQueueDemandResponse], error)
+	GetQueueDemand(context.Context, *v1.GetQueueDemandRequest) (*v1.GetQueueDemandResponse, error)
 }
 
-// NewScalingServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewScalingServiceHandler(svc ScalingServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	scalingServiceMethods := v1.File_carillon_v1_scaling_service_proto.Services().ByName("ScalingService").Methods()
-	scalingServiceGetQueueDemandHandler := connect.NewUnaryHandler(
-		ScalingServiceGetQueueDemandProcedure,
-		svc.GetQueueDemand,
-		connect.WithSchema(scalingServiceMethods.ByName("GetQueueDemand")),
-		connect.WithHandlerOptions(opts...),
+// RegisterScalingServiceHandler registers svc as the carillon.v1.ScalingService implementation on
+// server.
+func RegisterScalingServiceHandler(server *connect.Server, svc ScalingServiceHandler) {
+	adapter := scalingServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: scalingServiceGetQueueDemandSpec(), Handler: adapter.getQueueDemand},
 	)
-	return "/carillon.v1.ScalingService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ScalingServiceGetQueueDemandProcedure:
-			scalingServiceGetQueueDemandHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedScalingServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedScalingServiceHandler struct{}
 
-func (UnimplementedScalingServiceHandler) GetQueueDemand(context.Context, *connect.Request[v1.GetQueueDemandRequest]) (*connect.Response[v1.GetQueueDemandResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ScalingService.GetQueueDemand is not implemented"))
+func (UnimplementedScalingServiceHandler) GetQueueDemand(context.Context, *v1.GetQueueDemandRequest) (*v1.GetQueueDemandResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ScalingService.GetQueueDemand is not implemented")
+}
+
+type scalingServiceClient struct {
+	client *connect.Client
+}
+
+func (c *scalingServiceClient) GetQueueDemand(ctx context.Context, req *v1.GetQueueDemandRequest) (*v1.GetQueueDemandResponse, error) {
+	var res v1.GetQueueDemandResponse
+	if err := c.client.CallUnary(ctx, scalingServiceGetQueueDemandSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type scalingServiceHandler struct{ svc ScalingServiceHandler }
+
+func (h scalingServiceHandler) getQueueDemand(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetQueueDemandRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetQueueDemand(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,40 +5,48 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ScheduleServiceName is the fully-qualified name of the ScheduleService service.
 	ScheduleServiceName = "carillon.v1.ScheduleService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ScheduleServicePreviewScheduleProcedure is the fully-qualified name of the ScheduleService's
+	// ScheduleServicePreviewScheduleProcedure is the procedure name of the ScheduleService's
 	// PreviewSchedule RPC.
 	ScheduleServicePreviewScheduleProcedure = "/carillon.v1.ScheduleService/PreviewSchedule"
-	// ScheduleServiceListZoneChangesProcedure is the fully-qualified name of the ScheduleService's
+	// ScheduleServiceListZoneChangesProcedure is the procedure name of the ScheduleService's
 	// ListZoneChanges RPC.
 	ScheduleServiceListZoneChangesProcedure = "/carillon.v1.ScheduleService/ListZoneChanges"
+)
+
+var (
+	scheduleServicePreviewScheduleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_schedule_service_proto.Services().ByName("ScheduleService").Methods().ByName("PreviewSchedule"),
+			Procedure:  ScheduleServicePreviewScheduleProcedure,
+		}
+	})
+	scheduleServiceListZoneChangesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_schedule_service_proto.Services().ByName("ScheduleService").Methods().ByName("ListZoneChanges"),
+			Procedure:  ScheduleServiceListZoneChangesProcedure,
+		}
+	})
 )
 
 // ScheduleServiceClient is a client for the carillon.v1.ScheduleService service.
@@ -48,53 +56,17 @@ type ScheduleServiceClient interface {
 	// except that a schedule that fires too often is still shown; see too_often. For example, in REST:
 	//
 	//   POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
-	PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error)
+	PreviewSchedule(context.Context, *v1.PreviewScheduleRequest) (*v1.PreviewScheduleResponse, error)
 	// ListZoneChanges lists the cron jobs whose upcoming times were moved by an update of the time zone data, ordered by
 	// tenant and id within each shard. A job keeps its most recent change until its schedule is replaced. Pages before
 	// the last may be short or empty.
-	ListZoneChanges(context.Context, *connect.Request[v1.ListZoneChangesRequest]) (*connect.Response[v1.ListZoneChangesResponse], error)
+	ListZoneChanges(context.Context, *v1.ListZoneChangesRequest) (*v1.ListZoneChangesResponse, error)
 }
 
-// NewScheduleServiceClient constructs a client for the carillon.v1.ScheduleService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewScheduleServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ScheduleServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	scheduleServiceMethods := v1.File_carillon_v1_schedule_service_proto.Services().ByName("ScheduleService").Methods()
-	return &scheduleServiceClient{
-		previewSchedule: connect.NewClient[v1.PreviewScheduleRequest, v1.PreviewScheduleResponse](
-			httpClient,
-			baseURL+ScheduleServicePreviewScheduleProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("PreviewSchedule")),
-			connect.WithClientOptions(opts...),
-		),
-		listZoneChanges: connect.NewClient[v1.ListZoneChangesRequest, v1.ListZoneChangesResponse](
-			httpClient,
-			baseURL+ScheduleServiceListZoneChangesProcedure,
-			connect.WithSchema(scheduleServiceMethods.ByName("ListZoneChanges")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// scheduleServiceClient implements ScheduleServiceClient.
-type scheduleServiceClient struct {
-	previewSchedule *connect.Client[v1.PreviewScheduleRequest, v1.PreviewScheduleResponse]
-	listZoneChanges *connect.Client[v1.ListZoneChangesRequest, v1.ListZoneChangesResponse]
-}
-
-// PreviewSchedule calls carillon.v1.ScheduleService.PreviewSchedule.
-func (c *scheduleServiceClient) PreviewSchedule(ctx context.Context, req *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error) {
-	return c.previewSchedule.CallUnary(ctx, req)
-}
-
-// ListZoneChanges calls carillon.v1.ScheduleService.ListZoneChanges.
-func (c *scheduleServiceClient) ListZoneChanges(ctx context.Context, req *connect.Request[v1.ListZoneChangesRequest]) (*connect.Response[v1.ListZoneChangesResponse], error) {
-	return c.listZoneChanges.CallUnary(ctx, req)
+// NewScheduleServiceClient constructs a client for the carillon.v1.ScheduleService service.
+// Multiple service clients may share a single connect.Client.
+func NewScheduleServiceClient(client *connect.Client) ScheduleServiceClient {
+	return &scheduleServiceClient{client: client}
 }
 
 // ScheduleServiceHandler is an implementation of the carillon.v1.ScheduleService service.
@@ -104,51 +76,76 @@ type ScheduleServiceHandler interface {
 	// except that a schedule that fires too often is still shown; see too_often. For example, in REST:
 	//
 	//   POST /v1/schedules:preview {"schedule": {"cron": {"lines": ["30 2 * * *"], "zone": "America/New_York"}}}
-	PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error)
+	PreviewSchedule(context.Context, *v1.PreviewScheduleRequest) (*v1.PreviewScheduleResponse, error)
 	// ListZoneChanges lists the cron jobs whose upcoming times were moved by an update of the time zone data, ordered by
 	// tenant and id within each shard. A job keeps its most recent change until its schedule is replaced. Pages before
 	// the last may be short or empty.
-	ListZoneChanges(context.Context, *connect.Request[v1.ListZoneChangesRequest]) (*connect.Response[v1.ListZoneChangesResponse], error)
+	ListZoneChanges(context.Context, *v1.ListZoneChangesRequest) (*v1.ListZoneChangesResponse, error)
 }
 
-// NewScheduleServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewScheduleServiceHandler(svc ScheduleServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	scheduleServiceMethods := v1.File_carillon_v1_schedule_service_proto.Services().ByName("ScheduleService").Methods()
-	scheduleServicePreviewScheduleHandler := connect.NewUnaryHandler(
-		ScheduleServicePreviewScheduleProcedure,
-		svc.PreviewSchedule,
-		connect.WithSchema(scheduleServiceMethods.ByName("PreviewSchedule")),
-		connect.WithHandlerOptions(opts...),
+// RegisterScheduleServiceHandler registers svc as the carillon.v1.ScheduleService implementation on
+// server.
+func RegisterScheduleServiceHandler(server *connect.Server, svc ScheduleServiceHandler) {
+	adapter := scheduleServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: scheduleServicePreviewScheduleSpec(), Handler: adapter.previewSchedule},
+		connect.Method{Spec: scheduleServiceListZoneChangesSpec(), Handler: adapter.listZoneChanges},
 	)
-	scheduleServiceListZoneChangesHandler := connect.NewUnaryHandler(
-		ScheduleServiceListZoneChangesProcedure,
-		svc.ListZoneChanges,
-		connect.WithSchema(scheduleServiceMethods.ByName("ListZoneChanges")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.ScheduleService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ScheduleServicePreviewScheduleProcedure:
-			scheduleServicePreviewScheduleHandler.ServeHTTP(w, r)
-		case ScheduleServiceListZoneChangesProcedure:
-			scheduleServiceListZoneChangesHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedScheduleServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedScheduleServiceHandler struct{}
 
-func (UnimplementedScheduleServiceHandler) PreviewSchedule(context.Context, *connect.Request[v1.PreviewScheduleRequest]) (*connect.Response[v1.PreviewScheduleResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ScheduleService.PreviewSchedule is not implemented"))
+func (UnimplementedScheduleServiceHandler) PreviewSchedule(context.Context, *v1.PreviewScheduleRequest) (*v1.PreviewScheduleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ScheduleService.PreviewSchedule is not implemented")
 }
 
-func (UnimplementedScheduleServiceHandler) ListZoneChanges(context.Context, *connect.Request[v1.ListZoneChangesRequest]) (*connect.Response[v1.ListZoneChangesResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.ScheduleService.ListZoneChanges is not implemented"))
+func (UnimplementedScheduleServiceHandler) ListZoneChanges(context.Context, *v1.ListZoneChangesRequest) (*v1.ListZoneChangesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.ScheduleService.ListZoneChanges is not implemented")
+}
+
+type scheduleServiceClient struct {
+	client *connect.Client
+}
+
+func (c *scheduleServiceClient) PreviewSchedule(ctx context.Context, req *v1.PreviewScheduleRequest) (*v1.PreviewScheduleResponse, error) {
+	var res v1.PreviewScheduleResponse
+	if err := c.client.CallUnary(ctx, scheduleServicePreviewScheduleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *scheduleServiceClient) ListZoneChanges(ctx context.Context, req *v1.ListZoneChangesRequest) (*v1.ListZoneChangesResponse, error) {
+	var res v1.ListZoneChangesResponse
+	if err := c.client.CallUnary(ctx, scheduleServiceListZoneChangesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type scheduleServiceHandler struct{ svc ScheduleServiceHandler }
+
+func (h scheduleServiceHandler) previewSchedule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PreviewScheduleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.PreviewSchedule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h scheduleServiceHandler) listZoneChanges(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListZoneChangesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListZoneChanges(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,47 +5,74 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// SplitServiceName is the fully-qualified name of the SplitService service.
 	SplitServiceName = "carillon.v1.SplitService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// SplitServiceSplitShardProcedure is the fully-qualified name of the SplitService's SplitShard RPC.
+	// SplitServiceSplitShardProcedure is the procedure name of the SplitService's SplitShard RPC.
 	SplitServiceSplitShardProcedure = "/carillon.v1.SplitService/SplitShard"
-	// SplitServiceCancelSplitProcedure is the fully-qualified name of the SplitService's CancelSplit
-	// RPC.
+	// SplitServiceCancelSplitProcedure is the procedure name of the SplitService's CancelSplit RPC.
 	SplitServiceCancelSplitProcedure = "/carillon.v1.SplitService/CancelSplit"
-	// SplitServiceGetSplitProcedure is the fully-qualified name of the SplitService's GetSplit RPC.
+	// SplitServiceGetSplitProcedure is the procedure name of the SplitService's GetSplit RPC.
 	SplitServiceGetSplitProcedure = "/carillon.v1.SplitService/GetSplit"
-	// SplitServiceGetAutoSplitProcedure is the fully-qualified name of the SplitService's GetAutoSplit
-	// RPC.
+	// SplitServiceGetAutoSplitProcedure is the procedure name of the SplitService's GetAutoSplit RPC.
 	SplitServiceGetAutoSplitProcedure = "/carillon.v1.SplitService/GetAutoSplit"
-	// SplitServiceUpdateAutoSplitProcedure is the fully-qualified name of the SplitService's
-	// UpdateAutoSplit RPC.
+	// SplitServiceUpdateAutoSplitProcedure is the procedure name of the SplitService's UpdateAutoSplit
+	// RPC.
 	SplitServiceUpdateAutoSplitProcedure = "/carillon.v1.SplitService/UpdateAutoSplit"
+)
+
+var (
+	splitServiceSplitShardSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods().ByName("SplitShard"),
+			Procedure:  SplitServiceSplitShardProcedure,
+		}
+	})
+	splitServiceCancelSplitSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods().ByName("CancelSplit"),
+			Procedure:  SplitServiceCancelSplitProcedure,
+		}
+	})
+	splitServiceGetSplitSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods().ByName("GetSplit"),
+			Procedure:  SplitServiceGetSplitProcedure,
+		}
+	})
+	splitServiceGetAutoSplitSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods().ByName("GetAutoSplit"),
+			Procedure:  SplitServiceGetAutoSplitProcedure,
+		}
+	})
+	splitServiceUpdateAutoSplitSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods().ByName("UpdateAutoSplit"),
+			Procedure:  SplitServiceUpdateAutoSplitProcedure,
+		}
+	})
 )
 
 // SplitServiceClient is a client for the carillon.v1.SplitService service.
@@ -55,94 +82,22 @@ type SplitServiceClient interface {
 	//
 	// It fails with not_found for an unknown shard, and with failed_precondition if the shard cannot be split now, for
 	// example because a replica is unhealthy or lacks disk space. A refusal changes nothing.
-	SplitShard(context.Context, *connect.Request[v1.SplitShardRequest]) (*connect.Response[v1.SplitShardResponse], error)
+	SplitShard(context.Context, *v1.SplitShardRequest) (*v1.SplitShardResponse, error)
 	// CancelSplit requests the end of a shard's split and returns without waiting. A seal that is already under way may
 	// still complete the split, so follow it with GetSplit. It fails with failed_precondition once the shard is sealed.
-	CancelSplit(context.Context, *connect.Request[v1.CancelSplitRequest]) (*connect.Response[v1.CancelSplitResponse], error)
+	CancelSplit(context.Context, *v1.CancelSplitRequest) (*v1.CancelSplitResponse, error)
 	// GetSplit returns the running split, or else the most recent one.
-	GetSplit(context.Context, *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error)
+	GetSplit(context.Context, *v1.GetSplitRequest) (*v1.GetSplitResponse, error)
 	// GetAutoSplit returns the settings of automatic splits, and what a due split is waiting for.
-	GetAutoSplit(context.Context, *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error)
+	GetAutoSplit(context.Context, *v1.GetAutoSplitRequest) (*v1.GetAutoSplitResponse, error)
 	// UpdateAutoSplit changes the settings of automatic splits. It does not affect a running split.
-	UpdateAutoSplit(context.Context, *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error)
+	UpdateAutoSplit(context.Context, *v1.UpdateAutoSplitRequest) (*v1.UpdateAutoSplitResponse, error)
 }
 
-// NewSplitServiceClient constructs a client for the carillon.v1.SplitService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewSplitServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SplitServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	splitServiceMethods := v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods()
-	return &splitServiceClient{
-		splitShard: connect.NewClient[v1.SplitShardRequest, v1.SplitShardResponse](
-			httpClient,
-			baseURL+SplitServiceSplitShardProcedure,
-			connect.WithSchema(splitServiceMethods.ByName("SplitShard")),
-			connect.WithClientOptions(opts...),
-		),
-		cancelSplit: connect.NewClient[v1.CancelSplitRequest, v1.CancelSplitResponse](
-			httpClient,
-			baseURL+SplitServiceCancelSplitProcedure,
-			connect.WithSchema(splitServiceMethods.ByName("CancelSplit")),
-			connect.WithClientOptions(opts...),
-		),
-		getSplit: connect.NewClient[v1.GetSplitRequest, v1.GetSplitResponse](
-			httpClient,
-			baseURL+SplitServiceGetSplitProcedure,
-			connect.WithSchema(splitServiceMethods.ByName("GetSplit")),
-			connect.WithClientOptions(opts...),
-		),
-		getAutoSplit: connect.NewClient[v1.GetAutoSplitRequest, v1.GetAutoSplitResponse](
-			httpClient,
-			baseURL+SplitServiceGetAutoSplitProcedure,
-			connect.WithSchema(splitServiceMethods.ByName("GetAutoSplit")),
-			connect.WithClientOptions(opts...),
-		),
-		updateAutoSplit: connect.NewClient[v1.UpdateAutoSplitRequest, v1.UpdateAutoSplitResponse](
-			httpClient,
-			baseURL+SplitServiceUpdateAutoSplitProcedure,
-			connect.WithSchema(splitServiceMethods.ByName("UpdateAutoSplit")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// splitServiceClient implements SplitServiceClient.
-type splitServiceClient struct {
-	splitShard      *connect.Client[v1.SplitShardRequest, v1.SplitShardResponse]
-	cancelSplit     *connect.Client[v1.CancelSplitRequest, v1.CancelSplitResponse]
-	getSplit        *connect.Client[v1.GetSplitRequest, v1.GetSplitResponse]
-	getAutoSplit    *connect.Client[v1.GetAutoSplitRequest, v1.GetAutoSplitResponse]
-	updateAutoSplit *connect.Client[v1.UpdateAutoSplitRequest, v1.UpdateAutoSplitResponse]
-}
-
-// SplitShard calls carillon.v1.SplitService.SplitShard.
-func (c *splitServiceClient) SplitShard(ctx context.Context, req *connect.Request[v1.SplitShardRequest]) (*connect.Response[v1.SplitShardResponse], error) {
-	return c.splitShard.CallUnary(ctx, req)
-}
-
-// CancelSplit calls carillon.v1.SplitService.CancelSplit.
-func (c *splitServiceClient) CancelSplit(ctx context.Context, req *connect.Request[v1.CancelSplitRequest]) (*connect.Response[v1.CancelSplitResponse], error) {
-	return c.cancelSplit.CallUnary(ctx, req)
-}
-
-// GetSplit calls carillon.v1.SplitService.GetSplit.
-func (c *splitServiceClient) GetSplit(ctx context.Context, req *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error) {
-	return c.getSplit.CallUnary(ctx, req)
-}
-
-// GetAutoSplit calls carillon.v1.SplitService.GetAutoSplit.
-func (c *splitServiceClient) GetAutoSplit(ctx context.Context, req *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error) {
-	return c.getAutoSplit.CallUnary(ctx, req)
-}
-
-// UpdateAutoSplit calls carillon.v1.SplitService.UpdateAutoSplit.
-func (c *splitServiceClient) UpdateAutoSplit(ctx context.Context, req *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error) {
-	return c.updateAutoSplit.CallUnary(ctx, req)
+// NewSplitServiceClient constructs a client for the carillon.v1.SplitService service. Multiple
+// service clients may share a single connect.Client.
+func NewSplitServiceClient(client *connect.Client) SplitServiceClient {
+	return &splitServiceClient{client: client}
 }
 
 // SplitServiceHandler is an implementation of the carillon.v1.SplitService service.
@@ -152,92 +107,156 @@ type SplitServiceHandler interface {
 	//
 	// It fails with not_found for an unknown shard, and with failed_precondition if the shard cannot be split now, for
 	// example because a replica is unhealthy or lacks disk space. A refusal changes nothing.
-	SplitShard(context.Context, *connect.Request[v1.SplitShardRequest]) (*connect.Response[v1.SplitShardResponse], error)
+	SplitShard(context.Context, *v1.SplitShardRequest) (*v1.SplitShardResponse, error)
 	// CancelSplit requests the end of a shard's split and returns without waiting. A seal that is already under way may
 	// still complete the split, so follow it with GetSplit. It fails with failed_precondition once the shard is sealed.
-	CancelSplit(context.Context, *connect.Request[v1.CancelSplitRequest]) (*connect.Response[v1.CancelSplitResponse], error)
+	CancelSplit(context.Context, *v1.CancelSplitRequest) (*v1.CancelSplitResponse, error)
 	// GetSplit returns the running split, or else the most recent one.
-	GetSplit(context.Context, *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error)
+	GetSplit(context.Context, *v1.GetSplitRequest) (*v1.GetSplitResponse, error)
 	// GetAutoSplit returns the settings of automatic splits, and what a due split is waiting for.
-	GetAutoSplit(context.Context, *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error)
+	GetAutoSplit(context.Context, *v1.GetAutoSplitRequest) (*v1.GetAutoSplitResponse, error)
 	// UpdateAutoSplit changes the settings of automatic splits. It does not affect a running split.
-	UpdateAutoSplit(context.Context, *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error)
+	UpdateAutoSplit(context.Context, *v1.UpdateAutoSplitRequest) (*v1.UpdateAutoSplitResponse, error)
 }
 
-// NewSplitServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewSplitServiceHandler(svc SplitServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	splitServiceMethods := v1.File_carillon_v1_split_service_proto.Services().ByName("SplitService").Methods()
-	splitServiceSplitShardHandler := connect.NewUnaryHandler(
-		SplitServiceSplitShardProcedure,
-		svc.SplitShard,
-		connect.WithSchema(splitServiceMethods.ByName("SplitShard")),
-		connect.WithHandlerOptions(opts...),
+// RegisterSplitServiceHandler registers svc as the carillon.v1.SplitService implementation on
+// server.
+func RegisterSplitServiceHandler(server *connect.Server, svc SplitServiceHandler) {
+	adapter := splitServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: splitServiceSplitShardSpec(), Handler: adapter.splitShard},
+		connect.Method{Spec: splitServiceCancelSplitSpec(), Handler: adapter.cancelSplit},
+		connect.Method{Spec: splitServiceGetSplitSpec(), Handler: adapter.getSplit},
+		connect.Method{Spec: splitServiceGetAutoSplitSpec(), Handler: adapter.getAutoSplit},
+		connect.Method{Spec: splitServiceUpdateAutoSplitSpec(), Handler: adapter.updateAutoSplit},
 	)
-	splitServiceCancelSplitHandler := connect.NewUnaryHandler(
-		SplitServiceCancelSplitProcedure,
-		svc.CancelSplit,
-		connect.WithSchema(splitServiceMethods.ByName("CancelSplit")),
-		connect.WithHandlerOptions(opts...),
-	)
-	splitServiceGetSplitHandler := connect.NewUnaryHandler(
-		SplitServiceGetSplitProcedure,
-		svc.GetSplit,
-		connect.WithSchema(splitServiceMethods.ByName("GetSplit")),
-		connect.WithHandlerOptions(opts...),
-	)
-	splitServiceGetAutoSplitHandler := connect.NewUnaryHandler(
-		SplitServiceGetAutoSplitProcedure,
-		svc.GetAutoSplit,
-		connect.WithSchema(splitServiceMethods.ByName("GetAutoSplit")),
-		connect.WithHandlerOptions(opts...),
-	)
-	splitServiceUpdateAutoSplitHandler := connect.NewUnaryHandler(
-		SplitServiceUpdateAutoSplitProcedure,
-		svc.UpdateAutoSplit,
-		connect.WithSchema(splitServiceMethods.ByName("UpdateAutoSplit")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.SplitService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case SplitServiceSplitShardProcedure:
-			splitServiceSplitShardHandler.ServeHTTP(w, r)
-		case SplitServiceCancelSplitProcedure:
-			splitServiceCancelSplitHandler.ServeHTTP(w, r)
-		case SplitServiceGetSplitProcedure:
-			splitServiceGetSplitHandler.ServeHTTP(w, r)
-		case SplitServiceGetAutoSplitProcedure:
-			splitServiceGetAutoSplitHandler.ServeHTTP(w, r)
-		case SplitServiceUpdateAutoSplitProcedure:
-			splitServiceUpdateAutoSplitHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedSplitServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedSplitServiceHandler struct{}
 
-func (UnimplementedSplitServiceHandler) SplitShard(context.Context, *connect.Request[v1.SplitShardRequest]) (*connect.Response[v1.SplitShardResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.SplitShard is not implemented"))
+func (UnimplementedSplitServiceHandler) SplitShard(context.Context, *v1.SplitShardRequest) (*v1.SplitShardResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.SplitService.SplitShard is not implemented")
 }
 
-func (UnimplementedSplitServiceHandler) CancelSplit(context.Context, *connect.Request[v1.CancelSplitRequest]) (*connect.Response[v1.CancelSplitResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.CancelSplit is not implemented"))
+func (UnimplementedSplitServiceHandler) CancelSplit(context.Context, *v1.CancelSplitRequest) (*v1.CancelSplitResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.SplitService.CancelSplit is not implemented")
 }
 
-func (UnimplementedSplitServiceHandler) GetSplit(context.Context, *connect.Request[v1.GetSplitRequest]) (*connect.Response[v1.GetSplitResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.GetSplit is not implemented"))
+func (UnimplementedSplitServiceHandler) GetSplit(context.Context, *v1.GetSplitRequest) (*v1.GetSplitResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.SplitService.GetSplit is not implemented")
 }
 
-func (UnimplementedSplitServiceHandler) GetAutoSplit(context.Context, *connect.Request[v1.GetAutoSplitRequest]) (*connect.Response[v1.GetAutoSplitResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.GetAutoSplit is not implemented"))
+func (UnimplementedSplitServiceHandler) GetAutoSplit(context.Context, *v1.GetAutoSplitRequest) (*v1.GetAutoSplitResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.SplitService.GetAutoSplit is not implemented")
 }
 
-func (UnimplementedSplitServiceHandler) UpdateAutoSplit(context.Context, *connect.Request[v1.UpdateAutoSplitRequest]) (*connect.Response[v1.UpdateAutoSplitResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.SplitService.UpdateAutoSplit is not implemented"))
+func (UnimplementedSplitServiceHandler) UpdateAutoSplit(context.Context, *v1.UpdateAutoSplitRequest) (*v1.UpdateAutoSplitResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.SplitService.UpdateAutoSplit is not implemented")
+}
+
+type splitServiceClient struct {
+	client *connect.Client
+}
+
+func (c *splitServiceClient) SplitShard(ctx context.Context, req *v1.SplitShardRequest) (*v1.SplitShardResponse, error) {
+	var res v1.SplitShardResponse
+	if err := c.client.CallUnary(ctx, splitServiceSplitShardSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *splitServiceClient) CancelSplit(ctx context.Context, req *v1.CancelSplitRequest) (*v1.CancelSplitResponse, error) {
+	var res v1.CancelSplitResponse
+	if err := c.client.CallUnary(ctx, splitServiceCancelSplitSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *splitServiceClient) GetSplit(ctx context.Context, req *v1.GetSplitRequest) (*v1.GetSplitResponse, error) {
+	var res v1.GetSplitResponse
+	if err := c.client.CallUnary(ctx, splitServiceGetSplitSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *splitServiceClient) GetAutoSplit(ctx context.Context, req *v1.GetAutoSplitRequest) (*v1.GetAutoSplitResponse, error) {
+	var res v1.GetAutoSplitResponse
+	if err := c.client.CallUnary(ctx, splitServiceGetAutoSplitSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *splitServiceClient) UpdateAutoSplit(ctx context.Context, req *v1.UpdateAutoSplitRequest) (*v1.UpdateAutoSplitResponse, error) {
+	var res v1.UpdateAutoSplitResponse
+	if err := c.client.CallUnary(ctx, splitServiceUpdateAutoSplitSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type splitServiceHandler struct{ svc SplitServiceHandler }
+
+func (h splitServiceHandler) splitShard(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.SplitShardRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.SplitShard(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h splitServiceHandler) cancelSplit(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CancelSplitRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CancelSplit(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h splitServiceHandler) getSplit(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetSplitRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetSplit(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h splitServiceHandler) getAutoSplit(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetAutoSplitRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetAutoSplit(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h splitServiceHandler) updateAutoSplit(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UpdateAutoSplitRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateAutoSplit(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,36 +5,37 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// StepServiceName is the fully-qualified name of the StepService service.
 	StepServiceName = "carillon.v1.StepService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// StepServiceListItemsProcedure is the fully-qualified name of the StepService's ListItems RPC.
+	// StepServiceListItemsProcedure is the procedure name of the StepService's ListItems RPC.
 	StepServiceListItemsProcedure = "/carillon.v1.StepService/ListItems"
+)
+
+var (
+	stepServiceListItemsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_step_service_proto.Services().ByName("StepService").Methods().ByName("ListItems"),
+			Procedure:  StepServiceListItemsProcedure,
+		}
+	})
 )
 
 // StepServiceClient is a client for the carillon.v1.StepService service.
@@ -44,37 +45,13 @@ type StepServiceClient interface {
 	// has ended, or is not that of a step with this ancestor. For example, in REST:
 	//
 	//   POST /v1/executions/ID/items {"leaseToken": "TOKEN", "step": "charge", "payloadFormat": "PAYLOAD_FORMAT_JSON"}
-	ListItems(context.Context, *connect.Request[v1.ListItemsRequest]) (*connect.Response[v1.ListItemsResponse], error)
+	ListItems(context.Context, *v1.ListItemsRequest) (*v1.ListItemsResponse, error)
 }
 
-// NewStepServiceClient constructs a client for the carillon.v1.StepService service. By default, it
-// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
-// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
-// connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewStepServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) StepServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	stepServiceMethods := v1.File_carillon_v1_step_service_proto.Services().ByName("StepService").Methods()
-	return &stepServiceClient{
-		listItems: connect.NewClient[v1.ListItemsRequest, v1.ListItemsResponse](
-			httpClient,
-			baseURL+StepServiceListItemsProcedure,
-			connect.WithSchema(stepServiceMethods.ByName("ListItems")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// stepServiceClient implements StepServiceClient.
-type stepServiceClient struct {
-	listItems *connect.Client[v1.ListItemsRequest, v1.ListItemsResponse]
-}
-
-// ListItems calls carillon.v1.StepService.ListItems.
-func (c *stepServiceClient) ListItems(ctx context.Context, req *connect.Request[v1.ListItemsRequest]) (*connect.Response[v1.ListItemsResponse], error) {
-	return c.listItems.CallUnary(ctx, req)
+// NewStepServiceClient constructs a client for the carillon.v1.StepService service. Multiple
+// service clients may share a single connect.Client.
+func NewStepServiceClient(client *connect.Client) StepServiceClient {
+	return &stepServiceClient{client: client}
 }
 
 // StepServiceHandler is an implementation of the carillon.v1.StepService service.
@@ -84,35 +61,46 @@ type StepServiceHandler interface {
 	// has ended, or is not that of a step with this ancestor. For example, in REST:
 	//
 	//   POST /v1/executions/ID/items {"leaseToken": "TOKEN", "step": "charge", "payloadFormat": "PAYLOAD_FORMAT_JSON"}
-	ListItems(context.Context, *connect.Request[v1.ListItemsRequest]) (*connect.Response[v1.ListItemsResponse], error)
+	ListItems(context.Context, *v1.ListItemsRequest) (*v1.ListItemsResponse, error)
 }
 
-// NewStepServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewStepServiceHandler(svc StepServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	stepServiceMethods := v1.File_carillon_v1_step_service_proto.Services().ByName("StepService").Methods()
-	stepServiceListItemsHandler := connect.NewUnaryHandler(
-		StepServiceListItemsProcedure,
-		svc.ListItems,
-		connect.WithSchema(stepServiceMethods.ByName("ListItems")),
-		connect.WithHandlerOptions(opts...),
+// RegisterStepServiceHandler registers svc as the carillon.v1.StepService implementation on server.
+func RegisterStepServiceHandler(server *connect.Server, svc StepServiceHandler) {
+	adapter := stepServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: stepServiceListItemsSpec(), Handler: adapter.listItems},
 	)
-	return "/carillon.v1.StepService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case StepServiceListItemsProcedure:
-			stepServiceListItemsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedStepServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedStepServiceHandler struct{}
 
-func (UnimplementedStepServiceHandler) ListItems(context.Context, *connect.Request[v1.ListItemsRequest]) (*connect.Response[v1.ListItemsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.StepService.ListItems is not implemented"))
+func (UnimplementedStepServiceHandler) ListItems(context.Context, *v1.ListItemsRequest) (*v1.ListItemsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.StepService.ListItems is not implemented")
+}
+
+type stepServiceClient struct {
+	client *connect.Client
+}
+
+func (c *stepServiceClient) ListItems(ctx context.Context, req *v1.ListItemsRequest) (*v1.ListItemsResponse, error) {
+	var res v1.ListItemsResponse
+	if err := c.client.CallUnary(ctx, stepServiceListItemsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type stepServiceHandler struct{ svc StepServiceHandler }
+
+func (h stepServiceHandler) listItems(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListItemsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListItems(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

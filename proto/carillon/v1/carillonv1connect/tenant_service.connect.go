@@ -5,246 +5,263 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// TenantServiceName is the fully-qualified name of the TenantService service.
 	TenantServiceName = "carillon.v1.TenantService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// TenantServiceCreateTenantProcedure is the fully-qualified name of the TenantService's
-	// CreateTenant RPC.
+	// TenantServiceCreateTenantProcedure is the procedure name of the TenantService's CreateTenant RPC.
 	TenantServiceCreateTenantProcedure = "/carillon.v1.TenantService/CreateTenant"
-	// TenantServiceGetTenantProcedure is the fully-qualified name of the TenantService's GetTenant RPC.
+	// TenantServiceGetTenantProcedure is the procedure name of the TenantService's GetTenant RPC.
 	TenantServiceGetTenantProcedure = "/carillon.v1.TenantService/GetTenant"
-	// TenantServiceListTenantsProcedure is the fully-qualified name of the TenantService's ListTenants
-	// RPC.
+	// TenantServiceListTenantsProcedure is the procedure name of the TenantService's ListTenants RPC.
 	TenantServiceListTenantsProcedure = "/carillon.v1.TenantService/ListTenants"
-	// TenantServiceUpdateTenantProcedure is the fully-qualified name of the TenantService's
-	// UpdateTenant RPC.
+	// TenantServiceUpdateTenantProcedure is the procedure name of the TenantService's UpdateTenant RPC.
 	TenantServiceUpdateTenantProcedure = "/carillon.v1.TenantService/UpdateTenant"
-	// TenantServiceDeleteTenantProcedure is the fully-qualified name of the TenantService's
-	// DeleteTenant RPC.
+	// TenantServiceDeleteTenantProcedure is the procedure name of the TenantService's DeleteTenant RPC.
 	TenantServiceDeleteTenantProcedure = "/carillon.v1.TenantService/DeleteTenant"
+)
+
+var (
+	tenantServiceCreateTenantSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods().ByName("CreateTenant"),
+			Procedure:  TenantServiceCreateTenantProcedure,
+		}
+	})
+	tenantServiceGetTenantSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods().ByName("GetTenant"),
+			Procedure:  TenantServiceGetTenantProcedure,
+		}
+	})
+	tenantServiceListTenantsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods().ByName("ListTenants"),
+			Procedure:  TenantServiceListTenantsProcedure,
+		}
+	})
+	tenantServiceUpdateTenantSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods().ByName("UpdateTenant"),
+			Procedure:  TenantServiceUpdateTenantProcedure,
+		}
+	})
+	tenantServiceDeleteTenantSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods().ByName("DeleteTenant"),
+			Procedure:  TenantServiceDeleteTenantProcedure,
+		}
+	})
 )
 
 // TenantServiceClient is a client for the carillon.v1.TenantService service.
 type TenantServiceClient interface {
 	// CreateTenant stores settings for a tenant that has none. Repeating it with the same settings returns the same
 	// response; with different settings, it fails with already_exists.
-	CreateTenant(context.Context, *connect.Request[v1.CreateTenantRequest]) (*connect.Response[v1.CreateTenantResponse], error)
+	CreateTenant(context.Context, *v1.CreateTenantRequest) (*v1.CreateTenantResponse, error)
 	// GetTenant returns a tenant's settings. It fails with not_found if the tenant has none. In REST, the response body
 	// is the tenant.
-	GetTenant(context.Context, *connect.Request[v1.GetTenantRequest]) (*connect.Response[v1.GetTenantResponse], error)
+	GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error)
 	// ListTenants returns the tenants that have settings, in pages ordered by name.
-	ListTenants(context.Context, *connect.Request[v1.ListTenantsRequest]) (*connect.Response[v1.ListTenantsResponse], error)
+	ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error)
 	// UpdateTenant changes the given settings (in REST, those in the body). Pausing a tenant that has no settings creates
 	// them, unless expected_version is set. It fails with not_found, or with aborted if expected_version is stale.
-	UpdateTenant(context.Context, *connect.Request[v1.UpdateTenantRequest]) (*connect.Response[v1.UpdateTenantResponse], error)
+	UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error)
 	// DeleteTenant deletes all of a tenant's jobs, executions and history, and then its settings, as a durable task. New
 	// jobs for the tenant are rejected meanwhile. Workers running its executions are told to stop at their next
 	// heartbeat, and the outcomes of those executions are kept for the retention period. Repeating the call returns the
 	// task's progress.
 	//
 	// It fails with not_found, or with aborted if expected_version is stale.
-	DeleteTenant(context.Context, *connect.Request[v1.DeleteTenantRequest]) (*connect.Response[v1.DeleteTenantResponse], error)
+	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
 }
 
-// NewTenantServiceClient constructs a client for the carillon.v1.TenantService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewTenantServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) TenantServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	tenantServiceMethods := v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods()
-	return &tenantServiceClient{
-		createTenant: connect.NewClient[v1.CreateTenantRequest, v1.CreateTenantResponse](
-			httpClient,
-			baseURL+TenantServiceCreateTenantProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("CreateTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		getTenant: connect.NewClient[v1.GetTenantRequest, v1.GetTenantResponse](
-			httpClient,
-			baseURL+TenantServiceGetTenantProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("GetTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		listTenants: connect.NewClient[v1.ListTenantsRequest, v1.ListTenantsResponse](
-			httpClient,
-			baseURL+TenantServiceListTenantsProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("ListTenants")),
-			connect.WithClientOptions(opts...),
-		),
-		updateTenant: connect.NewClient[v1.UpdateTenantRequest, v1.UpdateTenantResponse](
-			httpClient,
-			baseURL+TenantServiceUpdateTenantProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("UpdateTenant")),
-			connect.WithClientOptions(opts...),
-		),
-		deleteTenant: connect.NewClient[v1.DeleteTenantRequest, v1.DeleteTenantResponse](
-			httpClient,
-			baseURL+TenantServiceDeleteTenantProcedure,
-			connect.WithSchema(tenantServiceMethods.ByName("DeleteTenant")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// tenantServiceClient implements TenantServiceClient.
-type tenantServiceClient struct {
-	createTenant *connect.Client[v1.CreateTenantRequest, v1.CreateTenantResponse]
-	getTenant    *connect.Client[v1.GetTenantRequest, v1.GetTenantResponse]
-	listTenants  *connect.Client[v1.ListTenantsRequest, v1.ListTenantsResponse]
-	updateTenant *connect.Client[v1.UpdateTenantRequest, v1.UpdateTenantResponse]
-	deleteTenant *connect.Client[v1.DeleteTenantRequest, v1.DeleteTenantResponse]
-}
-
-// CreateTenant calls carillon.v1.TenantService.CreateTenant.
-func (c *tenantServiceClient) CreateTenant(ctx context.Context, req *connect.Request[v1.CreateTenantRequest]) (*connect.Response[v1.CreateTenantResponse], error) {
-	return c.createTenant.CallUnary(ctx, req)
-}
-
-// GetTenant calls carillon.v1.TenantService.GetTenant.
-func (c *tenantServiceClient) GetTenant(ctx context.Context, req *connect.Request[v1.GetTenantRequest]) (*connect.Response[v1.GetTenantResponse], error) {
-	return c.getTenant.CallUnary(ctx, req)
-}
-
-// ListTenants calls carillon.v1.TenantService.ListTenants.
-func (c *tenantServiceClient) ListTenants(ctx context.Context, req *connect.Request[v1.ListTenantsRequest]) (*connect.Response[v1.ListTenantsResponse], error) {
-	return c.listTenants.CallUnary(ctx, req)
-}
-
-// UpdateTenant calls carillon.v1.TenantService.UpdateTenant.
-func (c *tenantServiceClient) UpdateTenant(ctx context.Context, req *connect.Request[v1.UpdateTenantRequest]) (*connect.Response[v1.UpdateTenantResponse], error) {
-	return c.updateTenant.CallUnary(ctx, req)
-}
-
-// DeleteTenant calls carillon.v1.TenantService.DeleteTenant.
-func (c *tenantServiceClient) DeleteTenant(ctx context.Context, req *connect.Request[v1.DeleteTenantRequest]) (*connect.Response[v1.DeleteTenantResponse], error) {
-	return c.deleteTenant.CallUnary(ctx, req)
+// NewTenantServiceClient constructs a client for the carillon.v1.TenantService service. Multiple
+// service clients may share a single connect.Client.
+func NewTenantServiceClient(client *connect.Client) TenantServiceClient {
+	return &tenantServiceClient{client: client}
 }
 
 // TenantServiceHandler is an implementation of the carillon.v1.TenantService service.
 type TenantServiceHandler interface {
 	// CreateTenant stores settings for a tenant that has none. Repeating it with the same settings returns the same
 	// response; with different settings, it fails with already_exists.
-	CreateTenant(context.Context, *connect.Request[v1.CreateTenantRequest]) (*connect.Response[v1.CreateTenantResponse], error)
+	CreateTenant(context.Context, *v1.CreateTenantRequest) (*v1.CreateTenantResponse, error)
 	// GetTenant returns a tenant's settings. It fails with not_found if the tenant has none. In REST, the response body
 	// is the tenant.
-	GetTenant(context.Context, *connect.Request[v1.GetTenantRequest]) (*connect.Response[v1.GetTenantResponse], error)
+	GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error)
 	// ListTenants returns the tenants that have settings, in pages ordered by name.
-	ListTenants(context.Context, *connect.Request[v1.ListTenantsRequest]) (*connect.Response[v1.ListTenantsResponse], error)
+	ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error)
 	// UpdateTenant changes the given settings (in REST, those in the body). Pausing a tenant that has no settings creates
 	// them, unless expected_version is set. It fails with not_found, or with aborted if expected_version is stale.
-	UpdateTenant(context.Context, *connect.Request[v1.UpdateTenantRequest]) (*connect.Response[v1.UpdateTenantResponse], error)
+	UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error)
 	// DeleteTenant deletes all of a tenant's jobs, executions and history, and then its settings, as a durable task. New
 	// jobs for the tenant are rejected meanwhile. Workers running its executions are told to stop at their next
 	// heartbeat, and the outcomes of those executions are kept for the retention period. Repeating the call returns the
 	// task's progress.
 	//
 	// It fails with not_found, or with aborted if expected_version is stale.
-	DeleteTenant(context.Context, *connect.Request[v1.DeleteTenantRequest]) (*connect.Response[v1.DeleteTenantResponse], error)
+	DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error)
 }
 
-// NewTenantServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewTenantServiceHandler(svc TenantServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	tenantServiceMethods := v1.File_carillon_v1_tenant_service_proto.Services().ByName("TenantService").Methods()
-	tenantServiceCreateTenantHandler := connect.NewUnaryHandler(
-		TenantServiceCreateTenantProcedure,
-		svc.CreateTenant,
-		connect.WithSchema(tenantServiceMethods.ByName("CreateTenant")),
-		connect.WithHandlerOptions(opts...),
+// RegisterTenantServiceHandler registers svc as the carillon.v1.TenantService implementation on
+// server.
+func RegisterTenantServiceHandler(server *connect.Server, svc TenantServiceHandler) {
+	adapter := tenantServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: tenantServiceCreateTenantSpec(), Handler: adapter.createTenant},
+		connect.Method{Spec: tenantServiceGetTenantSpec(), Handler: adapter.getTenant},
+		connect.Method{Spec: tenantServiceListTenantsSpec(), Handler: adapter.listTenants},
+		connect.Method{Spec: tenantServiceUpdateTenantSpec(), Handler: adapter.updateTenant},
+		connect.Method{Spec: tenantServiceDeleteTenantSpec(), Handler: adapter.deleteTenant},
 	)
-	tenantServiceGetTenantHandler := connect.NewUnaryHandler(
-		TenantServiceGetTenantProcedure,
-		svc.GetTenant,
-		connect.WithSchema(tenantServiceMethods.ByName("GetTenant")),
-		connect.WithHandlerOptions(opts...),
-	)
-	tenantServiceListTenantsHandler := connect.NewUnaryHandler(
-		TenantServiceListTenantsProcedure,
-		svc.ListTenants,
-		connect.WithSchema(tenantServiceMethods.ByName("ListTenants")),
-		connect.WithHandlerOptions(opts...),
-	)
-	tenantServiceUpdateTenantHandler := connect.NewUnaryHandler(
-		TenantServiceUpdateTenantProcedure,
-		svc.UpdateTenant,
-		connect.WithSchema(tenantServiceMethods.ByName("UpdateTenant")),
-		connect.WithHandlerOptions(opts...),
-	)
-	tenantServiceDeleteTenantHandler := connect.NewUnaryHandler(
-		TenantServiceDeleteTenantProcedure,
-		svc.DeleteTenant,
-		connect.WithSchema(tenantServiceMethods.ByName("DeleteTenant")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.TenantService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case TenantServiceCreateTenantProcedure:
-			tenantServiceCreateTenantHandler.ServeHTTP(w, r)
-		case TenantServiceGetTenantProcedure:
-			tenantServiceGetTenantHandler.ServeHTTP(w, r)
-		case TenantServiceListTenantsProcedure:
-			tenantServiceListTenantsHandler.ServeHTTP(w, r)
-		case TenantServiceUpdateTenantProcedure:
-			tenantServiceUpdateTenantHandler.ServeHTTP(w, r)
-		case TenantServiceDeleteTenantProcedure:
-			tenantServiceDeleteTenantHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedTenantServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedTenantServiceHandler struct{}
 
-func (UnimplementedTenantServiceHandler) CreateTenant(context.Context, *connect.Request[v1.CreateTenantRequest]) (*connect.Response[v1.CreateTenantResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.TenantService.CreateTenant is not implemented"))
+func (UnimplementedTenantServiceHandler) CreateTenant(context.Context, *v1.CreateTenantRequest) (*v1.CreateTenantResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.TenantService.CreateTenant is not implemented")
 }
 
-func (UnimplementedTenantServiceHandler) GetTenant(context.Context, *connect.Request[v1.GetTenantRequest]) (*connect.Response[v1.GetTenantResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.TenantService.GetTenant is not implemented"))
+func (UnimplementedTenantServiceHandler) GetTenant(context.Context, *v1.GetTenantRequest) (*v1.GetTenantResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.TenantService.GetTenant is not implemented")
 }
 
-func (UnimplementedTenantServiceHandler) ListTenants(context.Context, *connect.Request[v1.ListTenantsRequest]) (*connect.Response[v1.ListTenantsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.TenantService.ListTenants is not implemented"))
+func (UnimplementedTenantServiceHandler) ListTenants(context.Context, *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.TenantService.ListTenants is not implemented")
 }
 
-func (UnimplementedTenantServiceHandler) UpdateTenant(context.Context, *connect.Request[v1.UpdateTenantRequest]) (*connect.Response[v1.UpdateTenantResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.TenantService.UpdateTenant is not implemented"))
+func (UnimplementedTenantServiceHandler) UpdateTenant(context.Context, *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.TenantService.UpdateTenant is not implemented")
 }
 
-func (UnimplementedTenantServiceHandler) DeleteTenant(context.Context, *connect.Request[v1.DeleteTenantRequest]) (*connect.Response[v1.DeleteTenantResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.TenantService.DeleteTenant is not implemented"))
+func (UnimplementedTenantServiceHandler) DeleteTenant(context.Context, *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.TenantService.DeleteTenant is not implemented")
+}
+
+type tenantServiceClient struct {
+	client *connect.Client
+}
+
+func (c *tenantServiceClient) CreateTenant(ctx context.Context, req *v1.CreateTenantRequest) (*v1.CreateTenantResponse, error) {
+	var res v1.CreateTenantResponse
+	if err := c.client.CallUnary(ctx, tenantServiceCreateTenantSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *tenantServiceClient) GetTenant(ctx context.Context, req *v1.GetTenantRequest) (*v1.GetTenantResponse, error) {
+	var res v1.GetTenantResponse
+	if err := c.client.CallUnary(ctx, tenantServiceGetTenantSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *tenantServiceClient) ListTenants(ctx context.Context, req *v1.ListTenantsRequest) (*v1.ListTenantsResponse, error) {
+	var res v1.ListTenantsResponse
+	if err := c.client.CallUnary(ctx, tenantServiceListTenantsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *tenantServiceClient) UpdateTenant(ctx context.Context, req *v1.UpdateTenantRequest) (*v1.UpdateTenantResponse, error) {
+	var res v1.UpdateTenantResponse
+	if err := c.client.CallUnary(ctx, tenantServiceUpdateTenantSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *tenantServiceClient) DeleteTenant(ctx context.Context, req *v1.DeleteTenantRequest) (*v1.DeleteTenantResponse, error) {
+	var res v1.DeleteTenantResponse
+	if err := c.client.CallUnary(ctx, tenantServiceDeleteTenantSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type tenantServiceHandler struct{ svc TenantServiceHandler }
+
+func (h tenantServiceHandler) createTenant(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CreateTenantRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CreateTenant(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h tenantServiceHandler) getTenant(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetTenantRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetTenant(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h tenantServiceHandler) listTenants(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListTenantsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListTenants(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h tenantServiceHandler) updateTenant(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UpdateTenantRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UpdateTenant(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h tenantServiceHandler) deleteTenant(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.DeleteTenantRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.DeleteTenant(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,109 +5,98 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// UndeleteServiceName is the fully-qualified name of the UndeleteService service.
 	UndeleteServiceName = "carillon.v1.UndeleteService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// UndeleteServiceUndeleteJobsProcedure is the fully-qualified name of the UndeleteService's
-	// UndeleteJobs RPC.
+	// UndeleteServiceUndeleteJobsProcedure is the procedure name of the UndeleteService's UndeleteJobs
+	// RPC.
 	UndeleteServiceUndeleteJobsProcedure = "/carillon.v1.UndeleteService/UndeleteJobs"
+)
+
+var (
+	undeleteServiceUndeleteJobsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_undelete_service_proto.Services().ByName("UndeleteService").Methods().ByName("UndeleteJobs"),
+			Procedure:  UndeleteServiceUndeleteJobsProcedure,
+		}
+	})
 )
 
 // UndeleteServiceClient is a client for the carillon.v1.UndeleteService service.
 type UndeleteServiceClient interface {
 	// UndeleteJobs restores those of the given jobs that are missing, under their old incarnations and execution ids. It never
 	// overwrites a job. Work that may have run since the backup becomes dead letters with the reason RESTORED.
-	UndeleteJobs(context.Context, *connect.Request[v1.UndeleteJobsRequest]) (*connect.Response[v1.UndeleteJobsResponse], error)
+	UndeleteJobs(context.Context, *v1.UndeleteJobsRequest) (*v1.UndeleteJobsResponse, error)
 }
 
-// NewUndeleteServiceClient constructs a client for the carillon.v1.UndeleteService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewUndeleteServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) UndeleteServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	undeleteServiceMethods := v1.File_carillon_v1_undelete_service_proto.Services().ByName("UndeleteService").Methods()
-	return &undeleteServiceClient{
-		undeleteJobs: connect.NewClient[v1.UndeleteJobsRequest, v1.UndeleteJobsResponse](
-			httpClient,
-			baseURL+UndeleteServiceUndeleteJobsProcedure,
-			connect.WithSchema(undeleteServiceMethods.ByName("UndeleteJobs")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// undeleteServiceClient implements UndeleteServiceClient.
-type undeleteServiceClient struct {
-	undeleteJobs *connect.Client[v1.UndeleteJobsRequest, v1.UndeleteJobsResponse]
-}
-
-// UndeleteJobs calls carillon.v1.UndeleteService.UndeleteJobs.
-func (c *undeleteServiceClient) UndeleteJobs(ctx context.Context, req *connect.Request[v1.UndeleteJobsRequest]) (*connect.Response[v1.UndeleteJobsResponse], error) {
-	return c.undeleteJobs.CallUnary(ctx, req)
+// NewUndeleteServiceClient constructs a client for the carillon.v1.UndeleteService service.
+// Multiple service clients may share a single connect.Client.
+func NewUndeleteServiceClient(client *connect.Client) UndeleteServiceClient {
+	return &undeleteServiceClient{client: client}
 }
 
 // UndeleteServiceHandler is an implementation of the carillon.v1.UndeleteService service.
 type UndeleteServiceHandler interface {
 	// UndeleteJobs restores those of the given jobs that are missing, under their old incarnations and execution ids. It never
 	// overwrites a job. Work that may have run since the backup becomes dead letters with the reason RESTORED.
-	UndeleteJobs(context.Context, *connect.Request[v1.UndeleteJobsRequest]) (*connect.Response[v1.UndeleteJobsResponse], error)
+	UndeleteJobs(context.Context, *v1.UndeleteJobsRequest) (*v1.UndeleteJobsResponse, error)
 }
 
-// NewUndeleteServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewUndeleteServiceHandler(svc UndeleteServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	undeleteServiceMethods := v1.File_carillon_v1_undelete_service_proto.Services().ByName("UndeleteService").Methods()
-	undeleteServiceUndeleteJobsHandler := connect.NewUnaryHandler(
-		UndeleteServiceUndeleteJobsProcedure,
-		svc.UndeleteJobs,
-		connect.WithSchema(undeleteServiceMethods.ByName("UndeleteJobs")),
-		connect.WithHandlerOptions(opts...),
+// RegisterUndeleteServiceHandler registers svc as the carillon.v1.UndeleteService implementation on
+// server.
+func RegisterUndeleteServiceHandler(server *connect.Server, svc UndeleteServiceHandler) {
+	adapter := undeleteServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: undeleteServiceUndeleteJobsSpec(), Handler: adapter.undeleteJobs},
 	)
-	return "/carillon.v1.UndeleteService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case UndeleteServiceUndeleteJobsProcedure:
-			undeleteServiceUndeleteJobsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedUndeleteServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedUndeleteServiceHandler struct{}
 
-func (UnimplementedUndeleteServiceHandler) UndeleteJobs(context.Context, *connect.Request[v1.UndeleteJobsRequest]) (*connect.Response[v1.UndeleteJobsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.UndeleteService.UndeleteJobs is not implemented"))
+func (UnimplementedUndeleteServiceHandler) UndeleteJobs(context.Context, *v1.UndeleteJobsRequest) (*v1.UndeleteJobsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.UndeleteService.UndeleteJobs is not implemented")
+}
+
+type undeleteServiceClient struct {
+	client *connect.Client
+}
+
+func (c *undeleteServiceClient) UndeleteJobs(ctx context.Context, req *v1.UndeleteJobsRequest) (*v1.UndeleteJobsResponse, error) {
+	var res v1.UndeleteJobsResponse
+	if err := c.client.CallUnary(ctx, undeleteServiceUndeleteJobsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type undeleteServiceHandler struct{ svc UndeleteServiceHandler }
+
+func (h undeleteServiceHandler) undeleteJobs(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UndeleteJobsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UndeleteJobs(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

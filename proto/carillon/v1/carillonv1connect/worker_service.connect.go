@@ -5,46 +5,75 @@
 package carillonv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// WorkerServiceName is the fully-qualified name of the WorkerService service.
 	WorkerServiceName = "carillon.v1.WorkerService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// WorkerServiceClaimProcedure is the fully-qualified name of the WorkerService's Claim RPC.
+	// WorkerServiceClaimProcedure is the procedure name of the WorkerService's Claim RPC.
 	WorkerServiceClaimProcedure = "/carillon.v1.WorkerService/Claim"
-	// WorkerServiceHeartbeatProcedure is the fully-qualified name of the WorkerService's Heartbeat RPC.
+	// WorkerServiceHeartbeatProcedure is the procedure name of the WorkerService's Heartbeat RPC.
 	WorkerServiceHeartbeatProcedure = "/carillon.v1.WorkerService/Heartbeat"
-	// WorkerServiceCompleteProcedure is the fully-qualified name of the WorkerService's Complete RPC.
+	// WorkerServiceCompleteProcedure is the procedure name of the WorkerService's Complete RPC.
 	WorkerServiceCompleteProcedure = "/carillon.v1.WorkerService/Complete"
-	// WorkerServiceHeartbeatExecutionProcedure is the fully-qualified name of the WorkerService's
+	// WorkerServiceHeartbeatExecutionProcedure is the procedure name of the WorkerService's
 	// HeartbeatExecution RPC.
 	WorkerServiceHeartbeatExecutionProcedure = "/carillon.v1.WorkerService/HeartbeatExecution"
-	// WorkerServiceCompleteExecutionProcedure is the fully-qualified name of the WorkerService's
+	// WorkerServiceCompleteExecutionProcedure is the procedure name of the WorkerService's
 	// CompleteExecution RPC.
 	WorkerServiceCompleteExecutionProcedure = "/carillon.v1.WorkerService/CompleteExecution"
+)
+
+var (
+	workerServiceClaimSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods().ByName("Claim"),
+			Procedure:  WorkerServiceClaimProcedure,
+		}
+	})
+	workerServiceHeartbeatSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods().ByName("Heartbeat"),
+			Procedure:  WorkerServiceHeartbeatProcedure,
+		}
+	})
+	workerServiceCompleteSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods().ByName("Complete"),
+			Procedure:  WorkerServiceCompleteProcedure,
+		}
+	})
+	workerServiceHeartbeatExecutionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods().ByName("HeartbeatExecution"),
+			Procedure:  WorkerServiceHeartbeatExecutionProcedure,
+		}
+	})
+	workerServiceCompleteExecutionSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods().ByName("CompleteExecution"),
+			Procedure:  WorkerServiceCompleteExecutionProcedure,
+		}
+	})
 )
 
 // WorkerServiceClient is a client for the carillon.v1.WorkerService service.
@@ -54,98 +83,26 @@ type WorkerServiceClient interface {
 	// executions is cancelled. A retry with the same claim_id gets the same leases. For example, in REST:
 	//
 	//   POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
-	Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error)
+	Claim(context.Context, *v1.ClaimRequest) (*v1.ClaimResponse, error)
 	// Heartbeat extends up to 10,000 leases, in a request of at most 32 MiB, and reports which executions should stop.
-	Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error)
+	Heartbeat(context.Context, *v1.HeartbeatRequest) (*v1.HeartbeatResponse, error)
 	// Complete reports the outcomes of up to 10,000 attempts, in a request of at most 32 MiB. Each item has its own
 	// result.
-	Complete(context.Context, *connect.Request[v1.CompleteRequest]) (*connect.Response[v1.CompleteResponse], error)
+	Complete(context.Context, *v1.CompleteRequest) (*v1.CompleteResponse, error)
 	// HeartbeatExecution is Heartbeat for one execution. Fails with failed_precondition if the lease is lost.
-	HeartbeatExecution(context.Context, *connect.Request[v1.HeartbeatExecutionRequest]) (*connect.Response[v1.HeartbeatExecutionResponse], error)
+	HeartbeatExecution(context.Context, *v1.HeartbeatExecutionRequest) (*v1.HeartbeatExecutionResponse, error)
 	// CompleteExecution is Complete for one execution. Repeating it with the same token returns the same response. It
 	// fails with failed_precondition if the token is stale, or with already_exists if the attempt was completed with a
 	// different outcome. For example, in REST:
 	//
 	//   POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
-	CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error)
+	CompleteExecution(context.Context, *v1.CompleteExecutionRequest) (*v1.CompleteExecutionResponse, error)
 }
 
-// NewWorkerServiceClient constructs a client for the carillon.v1.WorkerService service. By default,
-// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
-// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
-// or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewWorkerServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) WorkerServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	workerServiceMethods := v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods()
-	return &workerServiceClient{
-		claim: connect.NewClient[v1.ClaimRequest, v1.ClaimResponse](
-			httpClient,
-			baseURL+WorkerServiceClaimProcedure,
-			connect.WithSchema(workerServiceMethods.ByName("Claim")),
-			connect.WithClientOptions(opts...),
-		),
-		heartbeat: connect.NewClient[v1.HeartbeatRequest, v1.HeartbeatResponse](
-			httpClient,
-			baseURL+WorkerServiceHeartbeatProcedure,
-			connect.WithSchema(workerServiceMethods.ByName("Heartbeat")),
-			connect.WithClientOptions(opts...),
-		),
-		complete: connect.NewClient[v1.CompleteRequest, v1.CompleteResponse](
-			httpClient,
-			baseURL+WorkerServiceCompleteProcedure,
-			connect.WithSchema(workerServiceMethods.ByName("Complete")),
-			connect.WithClientOptions(opts...),
-		),
-		heartbeatExecution: connect.NewClient[v1.HeartbeatExecutionRequest, v1.HeartbeatExecutionResponse](
-			httpClient,
-			baseURL+WorkerServiceHeartbeatExecutionProcedure,
-			connect.WithSchema(workerServiceMethods.ByName("HeartbeatExecution")),
-			connect.WithClientOptions(opts...),
-		),
-		completeExecution: connect.NewClient[v1.CompleteExecutionRequest, v1.CompleteExecutionResponse](
-			httpClient,
-			baseURL+WorkerServiceCompleteExecutionProcedure,
-			connect.WithSchema(workerServiceMethods.ByName("CompleteExecution")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// workerServiceClient implements WorkerServiceClient.
-type workerServiceClient struct {
-	claim              *connect.Client[v1.ClaimRequest, v1.ClaimResponse]
-	heartbeat          *connect.Client[v1.HeartbeatRequest, v1.HeartbeatResponse]
-	complete           *connect.Client[v1.CompleteRequest, v1.CompleteResponse]
-	heartbeatExecution *connect.Client[v1.HeartbeatExecutionRequest, v1.HeartbeatExecutionResponse]
-	completeExecution  *connect.Client[v1.CompleteExecutionRequest, v1.CompleteExecutionResponse]
-}
-
-// Claim calls carillon.v1.WorkerService.Claim.
-func (c *workerServiceClient) Claim(ctx context.Context, req *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error) {
-	return c.claim.CallUnary(ctx, req)
-}
-
-// Heartbeat calls carillon.v1.WorkerService.Heartbeat.
-func (c *workerServiceClient) Heartbeat(ctx context.Context, req *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error) {
-	return c.heartbeat.CallUnary(ctx, req)
-}
-
-// Complete calls carillon.v1.WorkerService.Complete.
-func (c *workerServiceClient) Complete(ctx context.Context, req *connect.Request[v1.CompleteRequest]) (*connect.Response[v1.CompleteResponse], error) {
-	return c.complete.CallUnary(ctx, req)
-}
-
-// HeartbeatExecution calls carillon.v1.WorkerService.HeartbeatExecution.
-func (c *workerServiceClient) HeartbeatExecution(ctx context.Context, req *connect.Request[v1.HeartbeatExecutionRequest]) (*connect.Response[v1.HeartbeatExecutionResponse], error) {
-	return c.heartbeatExecution.CallUnary(ctx, req)
-}
-
-// CompleteExecution calls carillon.v1.WorkerService.CompleteExecution.
-func (c *workerServiceClient) CompleteExecution(ctx context.Context, req *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error) {
-	return c.completeExecution.CallUnary(ctx, req)
+// NewWorkerServiceClient constructs a client for the carillon.v1.WorkerService service. Multiple
+// service clients may share a single connect.Client.
+func NewWorkerServiceClient(client *connect.Client) WorkerServiceClient {
+	return &workerServiceClient{client: client}
 }
 
 // WorkerServiceHandler is an implementation of the carillon.v1.WorkerService service.
@@ -155,96 +112,160 @@ type WorkerServiceHandler interface {
 	// executions is cancelled. A retry with the same claim_id gets the same leases. For example, in REST:
 	//
 	//   POST /v1/workers/claim {"worker": "w1", "queues": ["email"], "maxExecutions": 10, "wait": "30s"}
-	Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error)
+	Claim(context.Context, *v1.ClaimRequest) (*v1.ClaimResponse, error)
 	// Heartbeat extends up to 10,000 leases, in a request of at most 32 MiB, and reports which executions should stop.
-	Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error)
+	Heartbeat(context.Context, *v1.HeartbeatRequest) (*v1.HeartbeatResponse, error)
 	// Complete reports the outcomes of up to 10,000 attempts, in a request of at most 32 MiB. Each item has its own
 	// result.
-	Complete(context.Context, *connect.Request[v1.CompleteRequest]) (*connect.Response[v1.CompleteResponse], error)
+	Complete(context.Context, *v1.CompleteRequest) (*v1.CompleteResponse, error)
 	// HeartbeatExecution is Heartbeat for one execution. Fails with failed_precondition if the lease is lost.
-	HeartbeatExecution(context.Context, *connect.Request[v1.HeartbeatExecutionRequest]) (*connect.Response[v1.HeartbeatExecutionResponse], error)
+	HeartbeatExecution(context.Context, *v1.HeartbeatExecutionRequest) (*v1.HeartbeatExecutionResponse, error)
 	// CompleteExecution is Complete for one execution. Repeating it with the same token returns the same response. It
 	// fails with failed_precondition if the token is stale, or with already_exists if the attempt was completed with a
 	// different outcome. For example, in REST:
 	//
 	//   POST /v1/executions/ID/complete {"leaseToken": "TOKEN", "succeeded": {}}
-	CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error)
+	CompleteExecution(context.Context, *v1.CompleteExecutionRequest) (*v1.CompleteExecutionResponse, error)
 }
 
-// NewWorkerServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewWorkerServiceHandler(svc WorkerServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	workerServiceMethods := v1.File_carillon_v1_worker_service_proto.Services().ByName("WorkerService").Methods()
-	workerServiceClaimHandler := connect.NewUnaryHandler(
-		WorkerServiceClaimProcedure,
-		svc.Claim,
-		connect.WithSchema(workerServiceMethods.ByName("Claim")),
-		connect.WithHandlerOptions(opts...),
+// RegisterWorkerServiceHandler registers svc as the carillon.v1.WorkerService implementation on
+// server.
+func RegisterWorkerServiceHandler(server *connect.Server, svc WorkerServiceHandler) {
+	adapter := workerServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: workerServiceClaimSpec(), Handler: adapter.claim},
+		connect.Method{Spec: workerServiceHeartbeatSpec(), Handler: adapter.heartbeat},
+		connect.Method{Spec: workerServiceCompleteSpec(), Handler: adapter.complete},
+		connect.Method{Spec: workerServiceHeartbeatExecutionSpec(), Handler: adapter.heartbeatExecution},
+		connect.Method{Spec: workerServiceCompleteExecutionSpec(), Handler: adapter.completeExecution},
 	)
-	workerServiceHeartbeatHandler := connect.NewUnaryHandler(
-		WorkerServiceHeartbeatProcedure,
-		svc.Heartbeat,
-		connect.WithSchema(workerServiceMethods.ByName("Heartbeat")),
-		connect.WithHandlerOptions(opts...),
-	)
-	workerServiceCompleteHandler := connect.NewUnaryHandler(
-		WorkerServiceCompleteProcedure,
-		svc.Complete,
-		connect.WithSchema(workerServiceMethods.ByName("Complete")),
-		connect.WithHandlerOptions(opts...),
-	)
-	workerServiceHeartbeatExecutionHandler := connect.NewUnaryHandler(
-		WorkerServiceHeartbeatExecutionProcedure,
-		svc.HeartbeatExecution,
-		connect.WithSchema(workerServiceMethods.ByName("HeartbeatExecution")),
-		connect.WithHandlerOptions(opts...),
-	)
-	workerServiceCompleteExecutionHandler := connect.NewUnaryHandler(
-		WorkerServiceCompleteExecutionProcedure,
-		svc.CompleteExecution,
-		connect.WithSchema(workerServiceMethods.ByName("CompleteExecution")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.v1.WorkerService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case WorkerServiceClaimProcedure:
-			workerServiceClaimHandler.ServeHTTP(w, r)
-		case WorkerServiceHeartbeatProcedure:
-			workerServiceHeartbeatHandler.ServeHTTP(w, r)
-		case WorkerServiceCompleteProcedure:
-			workerServiceCompleteHandler.ServeHTTP(w, r)
-		case WorkerServiceHeartbeatExecutionProcedure:
-			workerServiceHeartbeatExecutionHandler.ServeHTTP(w, r)
-		case WorkerServiceCompleteExecutionProcedure:
-			workerServiceCompleteExecutionHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedWorkerServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedWorkerServiceHandler struct{}
 
-func (UnimplementedWorkerServiceHandler) Claim(context.Context, *connect.Request[v1.ClaimRequest]) (*connect.Response[v1.ClaimResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.WorkerService.Claim is not implemented"))
+func (UnimplementedWorkerServiceHandler) Claim(context.Context, *v1.ClaimRequest) (*v1.ClaimResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.WorkerService.Claim is not implemented")
 }
 
-func (UnimplementedWorkerServiceHandler) Heartbeat(context.Context, *connect.Request[v1.HeartbeatRequest]) (*connect.Response[v1.HeartbeatResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.WorkerService.Heartbeat is not implemented"))
+func (UnimplementedWorkerServiceHandler) Heartbeat(context.Context, *v1.HeartbeatRequest) (*v1.HeartbeatResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.WorkerService.Heartbeat is not implemented")
 }
 
-func (UnimplementedWorkerServiceHandler) Complete(context.Context, *connect.Request[v1.CompleteRequest]) (*connect.Response[v1.CompleteResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.WorkerService.Complete is not implemented"))
+func (UnimplementedWorkerServiceHandler) Complete(context.Context, *v1.CompleteRequest) (*v1.CompleteResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.WorkerService.Complete is not implemented")
 }
 
-func (UnimplementedWorkerServiceHandler) HeartbeatExecution(context.Context, *connect.Request[v1.HeartbeatExecutionRequest]) (*connect.Response[v1.HeartbeatExecutionResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.WorkerService.HeartbeatExecution is not implemented"))
+func (UnimplementedWorkerServiceHandler) HeartbeatExecution(context.Context, *v1.HeartbeatExecutionRequest) (*v1.HeartbeatExecutionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.WorkerService.HeartbeatExecution is not implemented")
 }
 
-func (UnimplementedWorkerServiceHandler) CompleteExecution(context.Context, *connect.Request[v1.CompleteExecutionRequest]) (*connect.Response[v1.CompleteExecutionResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.v1.WorkerService.CompleteExecution is not implemented"))
+func (UnimplementedWorkerServiceHandler) CompleteExecution(context.Context, *v1.CompleteExecutionRequest) (*v1.CompleteExecutionResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.v1.WorkerService.CompleteExecution is not implemented")
+}
+
+type workerServiceClient struct {
+	client *connect.Client
+}
+
+func (c *workerServiceClient) Claim(ctx context.Context, req *v1.ClaimRequest) (*v1.ClaimResponse, error) {
+	var res v1.ClaimResponse
+	if err := c.client.CallUnary(ctx, workerServiceClaimSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *workerServiceClient) Heartbeat(ctx context.Context, req *v1.HeartbeatRequest) (*v1.HeartbeatResponse, error) {
+	var res v1.HeartbeatResponse
+	if err := c.client.CallUnary(ctx, workerServiceHeartbeatSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *workerServiceClient) Complete(ctx context.Context, req *v1.CompleteRequest) (*v1.CompleteResponse, error) {
+	var res v1.CompleteResponse
+	if err := c.client.CallUnary(ctx, workerServiceCompleteSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *workerServiceClient) HeartbeatExecution(ctx context.Context, req *v1.HeartbeatExecutionRequest) (*v1.HeartbeatExecutionResponse, error) {
+	var res v1.HeartbeatExecutionResponse
+	if err := c.client.CallUnary(ctx, workerServiceHeartbeatExecutionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *workerServiceClient) CompleteExecution(ctx context.Context, req *v1.CompleteExecutionRequest) (*v1.CompleteExecutionResponse, error) {
+	var res v1.CompleteExecutionResponse
+	if err := c.client.CallUnary(ctx, workerServiceCompleteExecutionSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type workerServiceHandler struct{ svc WorkerServiceHandler }
+
+func (h workerServiceHandler) claim(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ClaimRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Claim(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h workerServiceHandler) heartbeat(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.HeartbeatRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Heartbeat(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h workerServiceHandler) complete(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CompleteRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Complete(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h workerServiceHandler) heartbeatExecution(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.HeartbeatExecutionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.HeartbeatExecution(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h workerServiceHandler) completeExecution(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CompleteExecutionRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CompleteExecution(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -4,9 +4,8 @@ package backups
 import (
 	"cmp"
 	"context"
-	"fmt"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -28,7 +27,7 @@ func (s *Service) ExportShard(ctx context.Context, req *carillonv1.ExportShardRe
 	return shard.WithMap(s.Shards, func(m *shard.Map) (*carillonv1.ExportShardResponse, error) {
 		switch {
 		case m.IsRetired(req.Shard):
-			return nil, connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("shard %d has been split; start the backup again", req.Shard))
+			return nil, connect.Errorf(connect.CodeFailedPrecondition, "shard %d has been split; start the backup again", req.Shard)
 		case !m.Has(req.Shard): // the layout may be from a node with a newer map
 			return nil, cmp.Or[error](shard.CatchUp(ctx, s.Shards, m, req.Shard), apierror.NotFound("there is no shard %d", req.Shard))
 		}

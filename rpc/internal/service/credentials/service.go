@@ -4,14 +4,13 @@ package credentials
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 	"unicode"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -61,11 +60,9 @@ func (s *Service) SetAuthMode(ctx context.Context, req *carillonv1.SetAuthModeRe
 	case mode < access.Off || mode > access.Enforce:
 		return nil, apierror.InvalidField("mode", "must be off, report or enforce")
 	case mode == access.Enforce && principal == nil:
-		err := connect.NewError(connect.CodeUnauthenticated, errors.New(lockout))
-		err.Meta().Set("WWW-Authenticate", "Bearer")
-		return nil, err
+		return nil, connect.NewError(connect.CodeUnauthenticated, lockout)
 	case mode == access.Enforce && !principal.Allows(access.Administer, access.All, access.All):
-		return nil, connect.NewError(connect.CodePermissionDenied, errors.New(lockout))
+		return nil, connect.NewError(connect.CodePermissionDenied, lockout)
 	}
 	if err := s.Store.SetMode(ctx, mode); err != nil {
 		return nil, err

@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"slices"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
@@ -67,7 +68,7 @@ func (s *Consumers) Create(
 	default:
 		return &carillonv1.CreateEventConsumerResponse{Consumer: stored}, s.describe(ctx, stored)
 	}
-	return nil, connect.NewError(connect.CodeAlreadyExists, err)
+	return nil, rpcerror.Wrap(connect.CodeAlreadyExists, err)
 }
 
 // add stores a new consumer.
@@ -113,7 +114,7 @@ func (s *Consumers) checkLimits(ctx context.Context, added *carillonv1.EventCons
 	default:
 		return nil
 	}
-	return connect.NewError(connect.CodeFailedPrecondition, err)
+	return rpcerror.Wrap(connect.CodeFailedPrecondition, err)
 }
 
 func (s *Consumers) Get(ctx context.Context, req *carillonv1.GetEventConsumerRequest) (*carillonv1.GetEventConsumerResponse, error) {
@@ -150,10 +151,10 @@ func (s *Consumers) Commit(
 		case stored.Cursor == req.Cursor:
 			return nil
 		case stored.Version != req.ExpectedVersion:
-			conflict := connect.NewError(connect.CodeAborted, fmt.Errorf(
+			conflict := connect.Errorf(connect.CodeAborted,
 				"event consumer %q has version %d, not %d: it was reset, or another process is committing to it; continue from its stored cursor",
-				req.Name, stored.Version, req.ExpectedVersion))
-			apierror.AddDetail(conflict, &carillonv1.VersionConflict{CurrentVersion: stored.Version})
+				req.Name, stored.Version, req.ExpectedVersion)
+			conflict = apierror.WithDetail(conflict, &carillonv1.VersionConflict{CurrentVersion: stored.Version})
 			return conflict
 		case s.Log.IsForeign(ctx, cursor):
 			return eventLogError(eventlog.ErrOtherHistory)
@@ -167,9 +168,7 @@ func (s *Consumers) Commit(
 	return &carillonv1.CommitEventConsumerResponse{Consumer: stored}, s.describe(ctx, stored)
 }
 
-func (s *Consumers) Reset(
-	ctx context.Context, req *carillonv1.ResetEventConsumerRequest,
-) (*carillonv1.ResetEventConsumerResponse, error) {
+func (s *Consumers) Reset(ctx context.Context, req *carillonv1.ResetEventConsumerRequest) (*carillonv1.ResetEventConsumerResponse, error) {
 	var v validate.Violations
 	start := parseStart(&v, req.Start, s.Clock.NowMS())
 	if err := v.Err(); err != nil {

@@ -8,9 +8,10 @@ import (
 	"fmt"
 	"slices"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard/eventlog"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -125,10 +126,10 @@ func parseCursor(v *validate.Violations, text string) eventlog.Cursor {
 func eventLogError(err error) error {
 	switch {
 	case errors.Is(err, eventlog.ErrTrimmed), errors.Is(err, eventlog.ErrOtherHistory):
-		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf(
+		return rpcerror.Wrap(connect.CodeOutOfRange, fmt.Errorf(
 			"%w; start again from the oldest event or from a time (for a named consumer, use `carillon events consumers reset`)", err))
 	case errors.As(err, new(*eventlog.TooEarlyError)):
-		return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("%w; start at a later time, or from the oldest event", err))
+		return rpcerror.Wrap(connect.CodeOutOfRange, fmt.Errorf("%w; start at a later time, or from the oldest event", err))
 	}
 	return err
 }

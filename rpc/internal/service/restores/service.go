@@ -5,14 +5,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -47,7 +46,7 @@ type Service struct {
 // quarantine reads the state of all shards. It does not wait for shards that no node has brought yet.
 func (s *Service) quarantine(ctx context.Context) (*carillonv1.Quarantine, error) {
 	if problem := s.AwaitedNodes(ctx); problem != "" {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New(problem))
+		return nil, connect.NewError(connect.CodeFailedPrecondition, problem)
 	}
 	return query.Quarantine(ctx, s.Shards)
 }
@@ -149,11 +148,11 @@ func checkRelease(q *carillonv1.Quarantine, mode carillonv1.ReleaseMode, untilMS
 	switch {
 	case q.State == carillonv1.QuarantineState_QUARANTINE_STATE_NONE:
 		return connect.NewError(connect.CodeFailedPrecondition,
-			errors.New("the cluster was not restored from a backup, so it is not in quarantine"))
+			"the cluster was not restored from a backup, so it is not in quarantine")
 	case q.Until != nil && (q.Mode != mode || q.Until.AsTime().UnixMilli() != untilMS):
-		return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf(
+		return connect.Errorf(connect.CodeFailedPrecondition,
 			"the release has already begun as %s until %s, and its mode and time cannot be changed",
-			strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(q.Mode.String(), "RELEASE_MODE_")), "_", "-"), timeText(q.Until)))
+			strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(q.Mode.String(), "RELEASE_MODE_")), "_", "-"), timeText(q.Until))
 	}
 	return nil
 }

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"math"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/rpcerror"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -74,7 +75,7 @@ func (s *Service) leaveToNewerWorker(ctx context.Context, executionID string, h 
 	if _, isRefused := errors.AsType[*shard.Refused](all[0].err); all[0].err != nil && !isRefused { // if refused, the lease has ended
 		return all[0].err
 	}
-	return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("the lease has ended: %w", errOldWorker))
+	return rpcerror.Wrap(connect.CodeFailedPrecondition, fmt.Errorf("the lease has ended: %w", errOldWorker))
 }
 
 // RecordJournal implements JournalService.

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"connectrpc.com/connect"
+	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
@@ -386,7 +386,7 @@ func (s *Service) HeartbeatExecution(
 	beatResult(&out, items[0], nil)
 	switch {
 	case out.Status == carillonv1.HeartbeatStatus_HEARTBEAT_STATUS_LOST:
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("the lease is lost: stop working on this execution"))
+		return nil, connect.NewError(connect.CodeFailedPrecondition, "the lease is lost: stop working on this execution")
 	case out.Error != nil:
 		return nil, apierror.FromRefusal(items[0].Refusal)
 	}

@@ -9,381 +9,493 @@
 package clusterv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// NodeServiceName is the fully-qualified name of the NodeService service.
 	NodeServiceName = "carillon.cluster.v1.NodeService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// NodeServiceProbeProcedure is the fully-qualified name of the NodeService's Probe RPC.
+	// NodeServiceProbeProcedure is the procedure name of the NodeService's Probe RPC.
 	NodeServiceProbeProcedure = "/carillon.cluster.v1.NodeService/Probe"
-	// NodeServiceJoinProcedure is the fully-qualified name of the NodeService's Join RPC.
+	// NodeServiceJoinProcedure is the procedure name of the NodeService's Join RPC.
 	NodeServiceJoinProcedure = "/carillon.cluster.v1.NodeService/Join"
-	// NodeServiceProposeProcedure is the fully-qualified name of the NodeService's Propose RPC.
+	// NodeServiceProposeProcedure is the procedure name of the NodeService's Propose RPC.
 	NodeServiceProposeProcedure = "/carillon.cluster.v1.NodeService/Propose"
-	// NodeServicePollProcedure is the fully-qualified name of the NodeService's Poll RPC.
+	// NodeServicePollProcedure is the procedure name of the NodeService's Poll RPC.
 	NodeServicePollProcedure = "/carillon.cluster.v1.NodeService/Poll"
-	// NodeServiceHeldProcedure is the fully-qualified name of the NodeService's Held RPC.
+	// NodeServiceHeldProcedure is the procedure name of the NodeService's Held RPC.
 	NodeServiceHeldProcedure = "/carillon.cluster.v1.NodeService/Held"
-	// NodeServiceReleaseProcedure is the fully-qualified name of the NodeService's Release RPC.
+	// NodeServiceReleaseProcedure is the procedure name of the NodeService's Release RPC.
 	NodeServiceReleaseProcedure = "/carillon.cluster.v1.NodeService/Release"
-	// NodeServiceRowsProcedure is the fully-qualified name of the NodeService's Rows RPC.
+	// NodeServiceRowsProcedure is the procedure name of the NodeService's Rows RPC.
 	NodeServiceRowsProcedure = "/carillon.cluster.v1.NodeService/Rows"
-	// NodeServiceTransferProcedure is the fully-qualified name of the NodeService's Transfer RPC.
+	// NodeServiceTransferProcedure is the procedure name of the NodeService's Transfer RPC.
 	NodeServiceTransferProcedure = "/carillon.cluster.v1.NodeService/Transfer"
-	// NodeServiceVerificationProcedure is the fully-qualified name of the NodeService's Verification
-	// RPC.
+	// NodeServiceVerificationProcedure is the procedure name of the NodeService's Verification RPC.
 	NodeServiceVerificationProcedure = "/carillon.cluster.v1.NodeService/Verification"
-	// NodeServiceNodeStatusProcedure is the fully-qualified name of the NodeService's NodeStatus RPC.
+	// NodeServiceNodeStatusProcedure is the procedure name of the NodeService's NodeStatus RPC.
 	NodeServiceNodeStatusProcedure = "/carillon.cluster.v1.NodeService/NodeStatus"
+)
+
+var (
+	nodeServiceProbeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Probe"),
+			Procedure:  NodeServiceProbeProcedure,
+		}
+	})
+	nodeServiceJoinSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Join"),
+			Procedure:  NodeServiceJoinProcedure,
+		}
+	})
+	nodeServiceProposeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Propose"),
+			Procedure:  NodeServiceProposeProcedure,
+		}
+	})
+	nodeServicePollSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Poll"),
+			Procedure:  NodeServicePollProcedure,
+		}
+	})
+	nodeServiceHeldSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Held"),
+			Procedure:  NodeServiceHeldProcedure,
+		}
+	})
+	nodeServiceReleaseSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Release"),
+			Procedure:  NodeServiceReleaseProcedure,
+		}
+	})
+	nodeServiceRowsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeBidi,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Rows"),
+			Procedure:  NodeServiceRowsProcedure,
+		}
+	})
+	nodeServiceTransferSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Transfer"),
+			Procedure:  NodeServiceTransferProcedure,
+		}
+	})
+	nodeServiceVerificationSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("Verification"),
+			Procedure:  NodeServiceVerificationProcedure,
+		}
+	})
+	nodeServiceNodeStatusSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods().ByName("NodeStatus"),
+			Procedure:  NodeServiceNodeStatusProcedure,
+		}
+	})
 )
 
 // NodeServiceClient is a client for the carillon.cluster.v1.NodeService service.
 type NodeServiceClient interface {
 	// Probe returns the node's identity and what it knows about a cluster. It works from startup, before the node has
 	// joined one.
-	Probe(context.Context, *connect.Request[v1.ProbeRequest]) (*connect.Response[v1.ProbeResponse], error)
+	Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error)
 	// Join admits a node to the cluster. It is idempotent.
-	Join(context.Context, *connect.Request[v1.JoinRequest]) (*connect.Response[v1.JoinResponse], error)
+	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Propose appends commands to the logs of shards that the called node leads. It never forwards them.
-	Propose(context.Context, *connect.Request[v1.ProposeRequest]) (*connect.Response[v1.ProposeResponse], error)
+	Propose(context.Context, *v1.ProposeRequest) (*v1.ProposeResponse, error)
 	// Poll leases executions of shards that the called node leads.
-	Poll(context.Context, *connect.Request[v1.PollRequest]) (*connect.Response[v1.PollResponse], error)
+	Poll(context.Context, *v1.PollRequest) (*v1.PollResponse, error)
 	// Held returns a claim's active leases in the shards that the called node leads. It grants no new ones.
-	Held(context.Context, *connect.Request[v1.HeldRequest]) (*connect.Response[v1.HeldResponse], error)
+	Held(context.Context, *v1.HeldRequest) (*v1.HeldResponse, error)
 	// Release returns leases that could not be delivered. They do not count as attempts.
-	Release(context.Context, *connect.Request[v1.ReleaseRequest]) (*connect.Response[v1.ReleaseResponse], error)
+	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
 	// Rows reads from a snapshot of a shard that the called node has a replica of. The first request opens the snapshot,
 	// and its response confirms that it is open. Each further request is one get or scan.
-	Rows(context.Context) *connect.BidiStreamForClient[v1.RowsRequest, v1.RowsResponse]
+	Rows(context.Context) (NodeServiceRowsClientStream, error)
 	// Transfer moves leaderships from the called node to replicas on other nodes, and waits for the transfers.
-	Transfer(context.Context, *connect.Request[v1.TransferRequest]) (*connect.Response[v1.TransferResponse], error)
+	Transfer(context.Context, *v1.TransferRequest) (*v1.TransferResponse, error)
 	// Verification returns the result that the called node's replica computed when it applied a Verify command.
-	Verification(context.Context, *connect.Request[v1.VerificationRequest]) (*connect.Response[v1.VerificationResponse], error)
+	Verification(context.Context, *v1.VerificationRequest) (*v1.VerificationResponse, error)
 	// NodeStatus describes the called node and the replicas on it.
-	NodeStatus(context.Context, *connect.Request[v1.NodeStatusRequest]) (*connect.Response[v1.NodeStatusResponse], error)
+	NodeStatus(context.Context, *v1.NodeStatusRequest) (*v1.NodeStatusResponse, error)
 }
 
-// NewNodeServiceClient constructs a client for the carillon.cluster.v1.NodeService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewNodeServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) NodeServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	nodeServiceMethods := v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods()
-	return &nodeServiceClient{
-		probe: connect.NewClient[v1.ProbeRequest, v1.ProbeResponse](
-			httpClient,
-			baseURL+NodeServiceProbeProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Probe")),
-			connect.WithClientOptions(opts...),
-		),
-		join: connect.NewClient[v1.JoinRequest, v1.JoinResponse](
-			httpClient,
-			baseURL+NodeServiceJoinProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Join")),
-			connect.WithClientOptions(opts...),
-		),
-		propose: connect.NewClient[v1.ProposeRequest, v1.ProposeResponse](
-			httpClient,
-			baseURL+NodeServiceProposeProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Propose")),
-			connect.WithClientOptions(opts...),
-		),
-		poll: connect.NewClient[v1.PollRequest, v1.PollResponse](
-			httpClient,
-			baseURL+NodeServicePollProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Poll")),
-			connect.WithClientOptions(opts...),
-		),
-		held: connect.NewClient[v1.HeldRequest, v1.HeldResponse](
-			httpClient,
-			baseURL+NodeServiceHeldProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Held")),
-			connect.WithClientOptions(opts...),
-		),
-		release: connect.NewClient[v1.ReleaseRequest, v1.ReleaseResponse](
-			httpClient,
-			baseURL+NodeServiceReleaseProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Release")),
-			connect.WithClientOptions(opts...),
-		),
-		rows: connect.NewClient[v1.RowsRequest, v1.RowsResponse](
-			httpClient,
-			baseURL+NodeServiceRowsProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Rows")),
-			connect.WithClientOptions(opts...),
-		),
-		transfer: connect.NewClient[v1.TransferRequest, v1.TransferResponse](
-			httpClient,
-			baseURL+NodeServiceTransferProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Transfer")),
-			connect.WithClientOptions(opts...),
-		),
-		verification: connect.NewClient[v1.VerificationRequest, v1.VerificationResponse](
-			httpClient,
-			baseURL+NodeServiceVerificationProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("Verification")),
-			connect.WithClientOptions(opts...),
-		),
-		nodeStatus: connect.NewClient[v1.NodeStatusRequest, v1.NodeStatusResponse](
-			httpClient,
-			baseURL+NodeServiceNodeStatusProcedure,
-			connect.WithSchema(nodeServiceMethods.ByName("NodeStatus")),
-			connect.WithClientOptions(opts...),
-		),
+// NewNodeServiceClient constructs a client for the carillon.cluster.v1.NodeService service.
+// Multiple service clients may share a single connect.Client.
+func NewNodeServiceClient(client *connect.Client) NodeServiceClient {
+	return &nodeServiceClient{client: client}
+}
+
+// NodeServiceRowsClientStream is the client stream for the NodeService's Rows RPC.
+type NodeServiceRowsClientStream struct {
+	stream connect.ClientStream
+}
+
+// SendHeaders opens the stream and flushes the request headers without a message. The first Send or
+// Receive does this implicitly.
+func (s NodeServiceRowsClientStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a request message to the server.
+func (s NodeServiceRowsClientStream) Send(req *v1.RowsRequest) error {
+	return s.stream.Send(req)
+}
+
+// CloseSend closes the request side of the stream.
+func (s NodeServiceRowsClientStream) CloseSend() error {
+	return s.stream.CloseSend()
+}
+
+// Receive returns the next response message from the server.
+func (s NodeServiceRowsClientStream) Receive() (*v1.RowsResponse, error) {
+	var res v1.RowsResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
 	}
+	return &res, nil
 }
 
-// nodeServiceClient implements NodeServiceClient.
-type nodeServiceClient struct {
-	probe        *connect.Client[v1.ProbeRequest, v1.ProbeResponse]
-	join         *connect.Client[v1.JoinRequest, v1.JoinResponse]
-	propose      *connect.Client[v1.ProposeRequest, v1.ProposeResponse]
-	poll         *connect.Client[v1.PollRequest, v1.PollResponse]
-	held         *connect.Client[v1.HeldRequest, v1.HeldResponse]
-	release      *connect.Client[v1.ReleaseRequest, v1.ReleaseResponse]
-	rows         *connect.Client[v1.RowsRequest, v1.RowsResponse]
-	transfer     *connect.Client[v1.TransferRequest, v1.TransferResponse]
-	verification *connect.Client[v1.VerificationRequest, v1.VerificationResponse]
-	nodeStatus   *connect.Client[v1.NodeStatusRequest, v1.NodeStatusResponse]
-}
-
-// Probe calls carillon.cluster.v1.NodeService.Probe.
-func (c *nodeServiceClient) Probe(ctx context.Context, req *connect.Request[v1.ProbeRequest]) (*connect.Response[v1.ProbeResponse], error) {
-	return c.probe.CallUnary(ctx, req)
-}
-
-// Join calls carillon.cluster.v1.NodeService.Join.
-func (c *nodeServiceClient) Join(ctx context.Context, req *connect.Request[v1.JoinRequest]) (*connect.Response[v1.JoinResponse], error) {
-	return c.join.CallUnary(ctx, req)
-}
-
-// Propose calls carillon.cluster.v1.NodeService.Propose.
-func (c *nodeServiceClient) Propose(ctx context.Context, req *connect.Request[v1.ProposeRequest]) (*connect.Response[v1.ProposeResponse], error) {
-	return c.propose.CallUnary(ctx, req)
-}
-
-// Poll calls carillon.cluster.v1.NodeService.Poll.
-func (c *nodeServiceClient) Poll(ctx context.Context, req *connect.Request[v1.PollRequest]) (*connect.Response[v1.PollResponse], error) {
-	return c.poll.CallUnary(ctx, req)
-}
-
-// Held calls carillon.cluster.v1.NodeService.Held.
-func (c *nodeServiceClient) Held(ctx context.Context, req *connect.Request[v1.HeldRequest]) (*connect.Response[v1.HeldResponse], error) {
-	return c.held.CallUnary(ctx, req)
-}
-
-// Release calls carillon.cluster.v1.NodeService.Release.
-func (c *nodeServiceClient) Release(ctx context.Context, req *connect.Request[v1.ReleaseRequest]) (*connect.Response[v1.ReleaseResponse], error) {
-	return c.release.CallUnary(ctx, req)
-}
-
-// Rows calls carillon.cluster.v1.NodeService.Rows.
-func (c *nodeServiceClient) Rows(ctx context.Context) *connect.BidiStreamForClient[v1.RowsRequest, v1.RowsResponse] {
-	return c.rows.CallBidiStream(ctx)
-}
-
-// Transfer calls carillon.cluster.v1.NodeService.Transfer.
-func (c *nodeServiceClient) Transfer(ctx context.Context, req *connect.Request[v1.TransferRequest]) (*connect.Response[v1.TransferResponse], error) {
-	return c.transfer.CallUnary(ctx, req)
-}
-
-// Verification calls carillon.cluster.v1.NodeService.Verification.
-func (c *nodeServiceClient) Verification(ctx context.Context, req *connect.Request[v1.VerificationRequest]) (*connect.Response[v1.VerificationResponse], error) {
-	return c.verification.CallUnary(ctx, req)
-}
-
-// NodeStatus calls carillon.cluster.v1.NodeService.NodeStatus.
-func (c *nodeServiceClient) NodeStatus(ctx context.Context, req *connect.Request[v1.NodeStatusRequest]) (*connect.Response[v1.NodeStatusResponse], error) {
-	return c.nodeStatus.CallUnary(ctx, req)
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s NodeServiceRowsClientStream) Close() error {
+	return s.stream.Close()
 }
 
 // NodeServiceHandler is an implementation of the carillon.cluster.v1.NodeService service.
 type NodeServiceHandler interface {
 	// Probe returns the node's identity and what it knows about a cluster. It works from startup, before the node has
 	// joined one.
-	Probe(context.Context, *connect.Request[v1.ProbeRequest]) (*connect.Response[v1.ProbeResponse], error)
+	Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error)
 	// Join admits a node to the cluster. It is idempotent.
-	Join(context.Context, *connect.Request[v1.JoinRequest]) (*connect.Response[v1.JoinResponse], error)
+	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Propose appends commands to the logs of shards that the called node leads. It never forwards them.
-	Propose(context.Context, *connect.Request[v1.ProposeRequest]) (*connect.Response[v1.ProposeResponse], error)
+	Propose(context.Context, *v1.ProposeRequest) (*v1.ProposeResponse, error)
 	// Poll leases executions of shards that the called node leads.
-	Poll(context.Context, *connect.Request[v1.PollRequest]) (*connect.Response[v1.PollResponse], error)
+	Poll(context.Context, *v1.PollRequest) (*v1.PollResponse, error)
 	// Held returns a claim's active leases in the shards that the called node leads. It grants no new ones.
-	Held(context.Context, *connect.Request[v1.HeldRequest]) (*connect.Response[v1.HeldResponse], error)
+	Held(context.Context, *v1.HeldRequest) (*v1.HeldResponse, error)
 	// Release returns leases that could not be delivered. They do not count as attempts.
-	Release(context.Context, *connect.Request[v1.ReleaseRequest]) (*connect.Response[v1.ReleaseResponse], error)
+	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
 	// Rows reads from a snapshot of a shard that the called node has a replica of. The first request opens the snapshot,
 	// and its response confirms that it is open. Each further request is one get or scan.
-	Rows(context.Context, *connect.BidiStream[v1.RowsRequest, v1.RowsResponse]) error
+	Rows(context.Context, NodeServiceRowsServerStream) error
 	// Transfer moves leaderships from the called node to replicas on other nodes, and waits for the transfers.
-	Transfer(context.Context, *connect.Request[v1.TransferRequest]) (*connect.Response[v1.TransferResponse], error)
+	Transfer(context.Context, *v1.TransferRequest) (*v1.TransferResponse, error)
 	// Verification returns the result that the called node's replica computed when it applied a Verify command.
-	Verification(context.Context, *connect.Request[v1.VerificationRequest]) (*connect.Response[v1.VerificationResponse], error)
+	Verification(context.Context, *v1.VerificationRequest) (*v1.VerificationResponse, error)
 	// NodeStatus describes the called node and the replicas on it.
-	NodeStatus(context.Context, *connect.Request[v1.NodeStatusRequest]) (*connect.Response[v1.NodeStatusResponse], error)
+	NodeStatus(context.Context, *v1.NodeStatusRequest) (*v1.NodeStatusResponse, error)
 }
 
-// NewNodeServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewNodeServiceHandler(svc NodeServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	nodeServiceMethods := v1.File_carillon_cluster_v1_cluster_proto.Services().ByName("NodeService").Methods()
-	nodeServiceProbeHandler := connect.NewUnaryHandler(
-		NodeServiceProbeProcedure,
-		svc.Probe,
-		connect.WithSchema(nodeServiceMethods.ByName("Probe")),
-		connect.WithHandlerOptions(opts...),
+// RegisterNodeServiceHandler registers svc as the carillon.cluster.v1.NodeService implementation on
+// server.
+func RegisterNodeServiceHandler(server *connect.Server, svc NodeServiceHandler) {
+	adapter := nodeServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: nodeServiceProbeSpec(), Handler: adapter.probe},
+		connect.Method{Spec: nodeServiceJoinSpec(), Handler: adapter.join},
+		connect.Method{Spec: nodeServiceProposeSpec(), Handler: adapter.propose},
+		connect.Method{Spec: nodeServicePollSpec(), Handler: adapter.poll},
+		connect.Method{Spec: nodeServiceHeldSpec(), Handler: adapter.held},
+		connect.Method{Spec: nodeServiceReleaseSpec(), Handler: adapter.release},
+		connect.Method{Spec: nodeServiceRowsSpec(), Handler: adapter.rows},
+		connect.Method{Spec: nodeServiceTransferSpec(), Handler: adapter.transfer},
+		connect.Method{Spec: nodeServiceVerificationSpec(), Handler: adapter.verification},
+		connect.Method{Spec: nodeServiceNodeStatusSpec(), Handler: adapter.nodeStatus},
 	)
-	nodeServiceJoinHandler := connect.NewUnaryHandler(
-		NodeServiceJoinProcedure,
-		svc.Join,
-		connect.WithSchema(nodeServiceMethods.ByName("Join")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceProposeHandler := connect.NewUnaryHandler(
-		NodeServiceProposeProcedure,
-		svc.Propose,
-		connect.WithSchema(nodeServiceMethods.ByName("Propose")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServicePollHandler := connect.NewUnaryHandler(
-		NodeServicePollProcedure,
-		svc.Poll,
-		connect.WithSchema(nodeServiceMethods.ByName("Poll")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceHeldHandler := connect.NewUnaryHandler(
-		NodeServiceHeldProcedure,
-		svc.Held,
-		connect.WithSchema(nodeServiceMethods.ByName("Held")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceReleaseHandler := connect.NewUnaryHandler(
-		NodeServiceReleaseProcedure,
-		svc.Release,
-		connect.WithSchema(nodeServiceMethods.ByName("Release")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceRowsHandler := connect.NewBidiStreamHandler(
-		NodeServiceRowsProcedure,
-		svc.Rows,
-		connect.WithSchema(nodeServiceMethods.ByName("Rows")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceTransferHandler := connect.NewUnaryHandler(
-		NodeServiceTransferProcedure,
-		svc.Transfer,
-		connect.WithSchema(nodeServiceMethods.ByName("Transfer")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceVerificationHandler := connect.NewUnaryHandler(
-		NodeServiceVerificationProcedure,
-		svc.Verification,
-		connect.WithSchema(nodeServiceMethods.ByName("Verification")),
-		connect.WithHandlerOptions(opts...),
-	)
-	nodeServiceNodeStatusHandler := connect.NewUnaryHandler(
-		NodeServiceNodeStatusProcedure,
-		svc.NodeStatus,
-		connect.WithSchema(nodeServiceMethods.ByName("NodeStatus")),
-		connect.WithHandlerOptions(opts...),
-	)
-	return "/carillon.cluster.v1.NodeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case NodeServiceProbeProcedure:
-			nodeServiceProbeHandler.ServeHTTP(w, r)
-		case NodeServiceJoinProcedure:
-			nodeServiceJoinHandler.ServeHTTP(w, r)
-		case NodeServiceProposeProcedure:
-			nodeServiceProposeHandler.ServeHTTP(w, r)
-		case NodeServicePollProcedure:
-			nodeServicePollHandler.ServeHTTP(w, r)
-		case NodeServiceHeldProcedure:
-			nodeServiceHeldHandler.ServeHTTP(w, r)
-		case NodeServiceReleaseProcedure:
-			nodeServiceReleaseHandler.ServeHTTP(w, r)
-		case NodeServiceRowsProcedure:
-			nodeServiceRowsHandler.ServeHTTP(w, r)
-		case NodeServiceTransferProcedure:
-			nodeServiceTransferHandler.ServeHTTP(w, r)
-		case NodeServiceVerificationProcedure:
-			nodeServiceVerificationHandler.ServeHTTP(w, r)
-		case NodeServiceNodeStatusProcedure:
-			nodeServiceNodeStatusHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
+}
+
+// NodeServiceRowsServerStream is the server stream for the NodeService's Rows RPC.
+type NodeServiceRowsServerStream struct {
+	stream connect.ServerStream
+}
+
+// Receive returns the next request message from the client.
+func (s NodeServiceRowsServerStream) Receive() (*v1.RowsRequest, error) {
+	var req v1.RowsRequest
+	if err := s.stream.Receive(&req); err != nil {
+		return nil, err
+	}
+	return &req, nil
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s NodeServiceRowsServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s NodeServiceRowsServerStream) Send(res *v1.RowsResponse) error {
+	return s.stream.Send(res)
 }
 
 // UnimplementedNodeServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedNodeServiceHandler struct{}
 
-func (UnimplementedNodeServiceHandler) Probe(context.Context, *connect.Request[v1.ProbeRequest]) (*connect.Response[v1.ProbeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Probe is not implemented"))
+func (UnimplementedNodeServiceHandler) Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Probe is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Join(context.Context, *connect.Request[v1.JoinRequest]) (*connect.Response[v1.JoinResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Join is not implemented"))
+func (UnimplementedNodeServiceHandler) Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Join is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Propose(context.Context, *connect.Request[v1.ProposeRequest]) (*connect.Response[v1.ProposeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Propose is not implemented"))
+func (UnimplementedNodeServiceHandler) Propose(context.Context, *v1.ProposeRequest) (*v1.ProposeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Propose is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Poll(context.Context, *connect.Request[v1.PollRequest]) (*connect.Response[v1.PollResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Poll is not implemented"))
+func (UnimplementedNodeServiceHandler) Poll(context.Context, *v1.PollRequest) (*v1.PollResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Poll is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Held(context.Context, *connect.Request[v1.HeldRequest]) (*connect.Response[v1.HeldResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Held is not implemented"))
+func (UnimplementedNodeServiceHandler) Held(context.Context, *v1.HeldRequest) (*v1.HeldResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Held is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Release(context.Context, *connect.Request[v1.ReleaseRequest]) (*connect.Response[v1.ReleaseResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Release is not implemented"))
+func (UnimplementedNodeServiceHandler) Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Release is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Rows(context.Context, *connect.BidiStream[v1.RowsRequest, v1.RowsResponse]) error {
-	return connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Rows is not implemented"))
+func (UnimplementedNodeServiceHandler) Rows(context.Context, NodeServiceRowsServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Rows is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Transfer(context.Context, *connect.Request[v1.TransferRequest]) (*connect.Response[v1.TransferResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Transfer is not implemented"))
+func (UnimplementedNodeServiceHandler) Transfer(context.Context, *v1.TransferRequest) (*v1.TransferResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Transfer is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) Verification(context.Context, *connect.Request[v1.VerificationRequest]) (*connect.Response[v1.VerificationResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.Verification is not implemented"))
+func (UnimplementedNodeServiceHandler) Verification(context.Context, *v1.VerificationRequest) (*v1.VerificationResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.Verification is not implemented")
 }
 
-func (UnimplementedNodeServiceHandler) NodeStatus(context.Context, *connect.Request[v1.NodeStatusRequest]) (*connect.Response[v1.NodeStatusResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.NodeService.NodeStatus is not implemented"))
+func (UnimplementedNodeServiceHandler) NodeStatus(context.Context, *v1.NodeStatusRequest) (*v1.NodeStatusResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.NodeService.NodeStatus is not implemented")
+}
+
+type nodeServiceClient struct {
+	client *connect.Client
+}
+
+func (c *nodeServiceClient) Probe(ctx context.Context, req *v1.ProbeRequest) (*v1.ProbeResponse, error) {
+	var res v1.ProbeResponse
+	if err := c.client.CallUnary(ctx, nodeServiceProbeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Join(ctx context.Context, req *v1.JoinRequest) (*v1.JoinResponse, error) {
+	var res v1.JoinResponse
+	if err := c.client.CallUnary(ctx, nodeServiceJoinSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Propose(ctx context.Context, req *v1.ProposeRequest) (*v1.ProposeResponse, error) {
+	var res v1.ProposeResponse
+	if err := c.client.CallUnary(ctx, nodeServiceProposeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Poll(ctx context.Context, req *v1.PollRequest) (*v1.PollResponse, error) {
+	var res v1.PollResponse
+	if err := c.client.CallUnary(ctx, nodeServicePollSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Held(ctx context.Context, req *v1.HeldRequest) (*v1.HeldResponse, error) {
+	var res v1.HeldResponse
+	if err := c.client.CallUnary(ctx, nodeServiceHeldSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Release(ctx context.Context, req *v1.ReleaseRequest) (*v1.ReleaseResponse, error) {
+	var res v1.ReleaseResponse
+	if err := c.client.CallUnary(ctx, nodeServiceReleaseSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Rows(ctx context.Context) (NodeServiceRowsClientStream, error) {
+	stream, err := c.client.CallClientStream(ctx, nodeServiceRowsSpec())
+	if err != nil {
+		return NodeServiceRowsClientStream{}, err
+	}
+	return NodeServiceRowsClientStream{stream: stream}, nil
+}
+
+func (c *nodeServiceClient) Transfer(ctx context.Context, req *v1.TransferRequest) (*v1.TransferResponse, error) {
+	var res v1.TransferResponse
+	if err := c.client.CallUnary(ctx, nodeServiceTransferSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) Verification(ctx context.Context, req *v1.VerificationRequest) (*v1.VerificationResponse, error) {
+	var res v1.VerificationResponse
+	if err := c.client.CallUnary(ctx, nodeServiceVerificationSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *nodeServiceClient) NodeStatus(ctx context.Context, req *v1.NodeStatusRequest) (*v1.NodeStatusResponse, error) {
+	var res v1.NodeStatusResponse
+	if err := c.client.CallUnary(ctx, nodeServiceNodeStatusSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type nodeServiceHandler struct{ svc NodeServiceHandler }
+
+func (h nodeServiceHandler) probe(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ProbeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Probe(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) join(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.JoinRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Join(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) propose(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ProposeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Propose(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) poll(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.PollRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Poll(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) held(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.HeldRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Held(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) release(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReleaseRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Release(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) rows(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	return h.svc.Rows(ctx, NodeServiceRowsServerStream{stream: stream})
+}
+
+func (h nodeServiceHandler) transfer(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.TransferRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Transfer(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) verification(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.VerificationRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.Verification(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h nodeServiceHandler) nodeStatus(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.NodeStatusRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.NodeStatus(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -5,107 +5,95 @@
 package clusterv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// ExportServiceName is the fully-qualified name of the ExportService service.
 	ExportServiceName = "carillon.cluster.v1.ExportService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// ExportServiceExportRowsProcedure is the fully-qualified name of the ExportService's ExportRows
-	// RPC.
+	// ExportServiceExportRowsProcedure is the procedure name of the ExportService's ExportRows RPC.
 	ExportServiceExportRowsProcedure = "/carillon.cluster.v1.ExportService/ExportRows"
+)
+
+var (
+	exportServiceExportRowsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_export_proto.Services().ByName("ExportService").Methods().ByName("ExportRows"),
+			Procedure:  ExportServiceExportRowsProcedure,
+		}
+	})
 )
 
 // ExportServiceClient is a client for the carillon.cluster.v1.ExportService service.
 type ExportServiceClient interface {
 	// ExportRows returns one page of a snapshot on the called node.
-	ExportRows(context.Context, *connect.Request[v1.ExportRowsRequest]) (*connect.Response[v1.ExportRowsResponse], error)
+	ExportRows(context.Context, *v1.ExportRowsRequest) (*v1.ExportRowsResponse, error)
 }
 
-// NewExportServiceClient constructs a client for the carillon.cluster.v1.ExportService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewExportServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ExportServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	exportServiceMethods := v1.File_carillon_cluster_v1_export_proto.Services().ByName("ExportService").Methods()
-	return &exportServiceClient{
-		exportRows: connect.NewClient[v1.ExportRowsRequest, v1.ExportRowsResponse](
-			httpClient,
-			baseURL+ExportServiceExportRowsProcedure,
-			connect.WithSchema(exportServiceMethods.ByName("ExportRows")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// exportServiceClient implements ExportServiceClient.
-type exportServiceClient struct {
-	exportRows *connect.Client[v1.ExportRowsRequest, v1.ExportRowsResponse]
-}
-
-// ExportRows calls carillon.cluster.v1.ExportService.ExportRows.
-func (c *exportServiceClient) ExportRows(ctx context.Context, req *connect.Request[v1.ExportRowsRequest]) (*connect.Response[v1.ExportRowsResponse], error) {
-	return c.exportRows.CallUnary(ctx, req)
+// NewExportServiceClient constructs a client for the carillon.cluster.v1.ExportService service.
+// Multiple service clients may share a single connect.Client.
+func NewExportServiceClient(client *connect.Client) ExportServiceClient {
+	return &exportServiceClient{client: client}
 }
 
 // ExportServiceHandler is an implementation of the carillon.cluster.v1.ExportService service.
 type ExportServiceHandler interface {
 	// ExportRows returns one page of a snapshot on the called node.
-	ExportRows(context.Context, *connect.Request[v1.ExportRowsRequest]) (*connect.Response[v1.ExportRowsResponse], error)
+	ExportRows(context.Context, *v1.ExportRowsRequest) (*v1.ExportRowsResponse, error)
 }
 
-// NewExportServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewExportServiceHandler(svc ExportServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	exportServiceMethods := v1.File_carillon_cluster_v1_export_proto.Services().ByName("ExportService").Methods()
-	exportServiceExportRowsHandler := connect.NewUnaryHandler(
-		ExportServiceExportRowsProcedure,
-		svc.ExportRows,
-		connect.WithSchema(exportServiceMethods.ByName("ExportRows")),
-		connect.WithHandlerOptions(opts...),
+// RegisterExportServiceHandler registers svc as the carillon.cluster.v1.ExportService
+// implementation on server.
+func RegisterExportServiceHandler(server *connect.Server, svc ExportServiceHandler) {
+	adapter := exportServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: exportServiceExportRowsSpec(), Handler: adapter.exportRows},
 	)
-	return "/carillon.cluster.v1.ExportService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case ExportServiceExportRowsProcedure:
-			exportServiceExportRowsHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedExportServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedExportServiceHandler struct{}
 
-func (UnimplementedExportServiceHandler) ExportRows(context.Context, *connect.Request[v1.ExportRowsRequest]) (*connect.Response[v1.ExportRowsResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.ExportService.ExportRows is not implemented"))
+func (UnimplementedExportServiceHandler) ExportRows(context.Context, *v1.ExportRowsRequest) (*v1.ExportRowsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.ExportService.ExportRows is not implemented")
+}
+
+type exportServiceClient struct {
+	client *connect.Client
+}
+
+func (c *exportServiceClient) ExportRows(ctx context.Context, req *v1.ExportRowsRequest) (*v1.ExportRowsResponse, error) {
+	var res v1.ExportRowsResponse
+	if err := c.client.CallUnary(ctx, exportServiceExportRowsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type exportServiceHandler struct{ svc ExportServiceHandler }
+
+func (h exportServiceHandler) exportRows(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExportRowsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExportRows(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

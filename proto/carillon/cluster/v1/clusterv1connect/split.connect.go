@@ -7,107 +7,95 @@
 package clusterv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// SplitServiceName is the fully-qualified name of the SplitService service.
 	SplitServiceName = "carillon.cluster.v1.SplitService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// SplitServiceReportSplitProcedure is the fully-qualified name of the SplitService's ReportSplit
-	// RPC.
+	// SplitServiceReportSplitProcedure is the procedure name of the SplitService's ReportSplit RPC.
 	SplitServiceReportSplitProcedure = "/carillon.cluster.v1.SplitService/ReportSplit"
+)
+
+var (
+	splitServiceReportSplitSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_split_proto.Services().ByName("SplitService").Methods().ByName("ReportSplit"),
+			Procedure:  SplitServiceReportSplitProcedure,
+		}
+	})
 )
 
 // SplitServiceClient is a client for the carillon.cluster.v1.SplitService service.
 type SplitServiceClient interface {
 	// ReportSplit describes the called node's replica of a shard. It changes nothing.
-	ReportSplit(context.Context, *connect.Request[v1.ReportSplitRequest]) (*connect.Response[v1.ReportSplitResponse], error)
+	ReportSplit(context.Context, *v1.ReportSplitRequest) (*v1.ReportSplitResponse, error)
 }
 
-// NewSplitServiceClient constructs a client for the carillon.cluster.v1.SplitService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewSplitServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) SplitServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	splitServiceMethods := v1.File_carillon_cluster_v1_split_proto.Services().ByName("SplitService").Methods()
-	return &splitServiceClient{
-		reportSplit: connect.NewClient[v1.ReportSplitRequest, v1.ReportSplitResponse](
-			httpClient,
-			baseURL+SplitServiceReportSplitProcedure,
-			connect.WithSchema(splitServiceMethods.ByName("ReportSplit")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// splitServiceClient implements SplitServiceClient.
-type splitServiceClient struct {
-	reportSplit *connect.Client[v1.ReportSplitRequest, v1.ReportSplitResponse]
-}
-
-// ReportSplit calls carillon.cluster.v1.SplitService.ReportSplit.
-func (c *splitServiceClient) ReportSplit(ctx context.Context, req *connect.Request[v1.ReportSplitRequest]) (*connect.Response[v1.ReportSplitResponse], error) {
-	return c.reportSplit.CallUnary(ctx, req)
+// NewSplitServiceClient constructs a client for the carillon.cluster.v1.SplitService service.
+// Multiple service clients may share a single connect.Client.
+func NewSplitServiceClient(client *connect.Client) SplitServiceClient {
+	return &splitServiceClient{client: client}
 }
 
 // SplitServiceHandler is an implementation of the carillon.cluster.v1.SplitService service.
 type SplitServiceHandler interface {
 	// ReportSplit describes the called node's replica of a shard. It changes nothing.
-	ReportSplit(context.Context, *connect.Request[v1.ReportSplitRequest]) (*connect.Response[v1.ReportSplitResponse], error)
+	ReportSplit(context.Context, *v1.ReportSplitRequest) (*v1.ReportSplitResponse, error)
 }
 
-// NewSplitServiceHandler builds an HTTP handler from the service implementation. It returns the
-// path on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewSplitServiceHandler(svc SplitServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	splitServiceMethods := v1.File_carillon_cluster_v1_split_proto.Services().ByName("SplitService").Methods()
-	splitServiceReportSplitHandler := connect.NewUnaryHandler(
-		SplitServiceReportSplitProcedure,
-		svc.ReportSplit,
-		connect.WithSchema(splitServiceMethods.ByName("ReportSplit")),
-		connect.WithHandlerOptions(opts...),
+// RegisterSplitServiceHandler registers svc as the carillon.cluster.v1.SplitService implementation
+// on server.
+func RegisterSplitServiceHandler(server *connect.Server, svc SplitServiceHandler) {
+	adapter := splitServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: splitServiceReportSplitSpec(), Handler: adapter.reportSplit},
 	)
-	return "/carillon.cluster.v1.SplitService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case SplitServiceReportSplitProcedure:
-			splitServiceReportSplitHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedSplitServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedSplitServiceHandler struct{}
 
-func (UnimplementedSplitServiceHandler) ReportSplit(context.Context, *connect.Request[v1.ReportSplitRequest]) (*connect.Response[v1.ReportSplitResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.SplitService.ReportSplit is not implemented"))
+func (UnimplementedSplitServiceHandler) ReportSplit(context.Context, *v1.ReportSplitRequest) (*v1.ReportSplitResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.SplitService.ReportSplit is not implemented")
+}
+
+type splitServiceClient struct {
+	client *connect.Client
+}
+
+func (c *splitServiceClient) ReportSplit(ctx context.Context, req *v1.ReportSplitRequest) (*v1.ReportSplitResponse, error) {
+	var res v1.ReportSplitResponse
+	if err := c.client.CallUnary(ctx, splitServiceReportSplitSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type splitServiceHandler struct{ svc SplitServiceHandler }
+
+func (h splitServiceHandler) reportSplit(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReportSplitRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReportSplit(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -7,106 +7,95 @@
 package clusterv1connect
 
 import (
-	connect "connectrpc.com/connect"
+	connect "connectrpc.com/connect/v2"
 	context "context"
-	errors "errors"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
-	http "net/http"
-	strings "strings"
+	sync "sync"
 )
-
-// This is a compile-time assertion to ensure that this generated file and the connect package are
-// compatible. If you get a compiler error that this constant is not defined, this code was
-// generated with a version of connect newer than the one compiled into your binary. You can fix the
-// problem by either regenerating this code with an older version of connect or updating the connect
-// version compiled into your binary.
-const _ = connect.IsAtLeastVersion1_13_0
 
 const (
 	// WaitServiceName is the fully-qualified name of the WaitService service.
 	WaitServiceName = "carillon.cluster.v1.WaitService"
 )
 
-// These constants are the fully-qualified names of the RPCs defined in this package. They're
-// exposed at runtime as Spec.Procedure and as the final two segments of the HTTP route.
+// These constants are the procedure names of the RPCs defined in this package. They're exposed at
+// runtime as Spec.Procedure and as the final two segments of the HTTP route.
 //
 // Note that these are different from the fully-qualified method names used by
 // google.golang.org/protobuf/reflect/protoreflect. To convert from these constants to
 // reflection-formatted method names, remove the leading slash and convert the remaining slash to a
 // period.
 const (
-	// WaitServiceAwaitChangeProcedure is the fully-qualified name of the WaitService's AwaitChange RPC.
+	// WaitServiceAwaitChangeProcedure is the procedure name of the WaitService's AwaitChange RPC.
 	WaitServiceAwaitChangeProcedure = "/carillon.cluster.v1.WaitService/AwaitChange"
+)
+
+var (
+	waitServiceAwaitChangeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_carillon_cluster_v1_wait_proto.Services().ByName("WaitService").Methods().ByName("AwaitChange"),
+			Procedure:  WaitServiceAwaitChangeProcedure,
+		}
+	})
 )
 
 // WaitServiceClient is a client for the carillon.cluster.v1.WaitService service.
 type WaitServiceClient interface {
 	// AwaitChange returns when the job may have changed or ended. Until then it lasts as long as the caller allows.
-	AwaitChange(context.Context, *connect.Request[v1.AwaitChangeRequest]) (*connect.Response[v1.AwaitChangeResponse], error)
+	AwaitChange(context.Context, *v1.AwaitChangeRequest) (*v1.AwaitChangeResponse, error)
 }
 
-// NewWaitServiceClient constructs a client for the carillon.cluster.v1.WaitService service. By
-// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
-// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
-// connect.WithGRPC() or connect.WithGRPCWeb() options.
-//
-// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
-// http://api.acme.com or https://acme.com/grpc).
-func NewWaitServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) WaitServiceClient {
-	baseURL = strings.TrimRight(baseURL, "/")
-	waitServiceMethods := v1.File_carillon_cluster_v1_wait_proto.Services().ByName("WaitService").Methods()
-	return &waitServiceClient{
-		awaitChange: connect.NewClient[v1.AwaitChangeRequest, v1.AwaitChangeResponse](
-			httpClient,
-			baseURL+WaitServiceAwaitChangeProcedure,
-			connect.WithSchema(waitServiceMethods.ByName("AwaitChange")),
-			connect.WithClientOptions(opts...),
-		),
-	}
-}
-
-// waitServiceClient implements WaitServiceClient.
-type waitServiceClient struct {
-	awaitChange *connect.Client[v1.AwaitChangeRequest, v1.AwaitChangeResponse]
-}
-
-// AwaitChange calls carillon.cluster.v1.WaitService.AwaitChange.
-func (c *waitServiceClient) AwaitChange(ctx context.Context, req *connect.Request[v1.AwaitChangeRequest]) (*connect.Response[v1.AwaitChangeResponse], error) {
-	return c.awaitChange.CallUnary(ctx, req)
+// NewWaitServiceClient constructs a client for the carillon.cluster.v1.WaitService service.
+// Multiple service clients may share a single connect.Client.
+func NewWaitServiceClient(client *connect.Client) WaitServiceClient {
+	return &waitServiceClient{client: client}
 }
 
 // WaitServiceHandler is an implementation of the carillon.cluster.v1.WaitService service.
 type WaitServiceHandler interface {
 	// AwaitChange returns when the job may have changed or ended. Until then it lasts as long as the caller allows.
-	AwaitChange(context.Context, *connect.Request[v1.AwaitChangeRequest]) (*connect.Response[v1.AwaitChangeResponse], error)
+	AwaitChange(context.Context, *v1.AwaitChangeRequest) (*v1.AwaitChangeResponse, error)
 }
 
-// NewWaitServiceHandler builds an HTTP handler from the service implementation. It returns the path
-// on which to mount the handler and the handler itself.
-//
-// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
-// and JSON codecs. They also support gzip compression.
-func NewWaitServiceHandler(svc WaitServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	waitServiceMethods := v1.File_carillon_cluster_v1_wait_proto.Services().ByName("WaitService").Methods()
-	waitServiceAwaitChangeHandler := connect.NewUnaryHandler(
-		WaitServiceAwaitChangeProcedure,
-		svc.AwaitChange,
-		connect.WithSchema(waitServiceMethods.ByName("AwaitChange")),
-		connect.WithHandlerOptions(opts...),
+// RegisterWaitServiceHandler registers svc as the carillon.cluster.v1.WaitService implementation on
+// server.
+func RegisterWaitServiceHandler(server *connect.Server, svc WaitServiceHandler) {
+	adapter := waitServiceHandler{svc: svc}
+	server.Register(
+		connect.Method{Spec: waitServiceAwaitChangeSpec(), Handler: adapter.awaitChange},
 	)
-	return "/carillon.cluster.v1.WaitService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case WaitServiceAwaitChangeProcedure:
-			waitServiceAwaitChangeHandler.ServeHTTP(w, r)
-		default:
-			http.NotFound(w, r)
-		}
-	})
 }
 
 // UnimplementedWaitServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedWaitServiceHandler struct{}
 
-func (UnimplementedWaitServiceHandler) AwaitChange(context.Context, *connect.Request[v1.AwaitChangeRequest]) (*connect.Response[v1.AwaitChangeResponse], error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("carillon.cluster.v1.WaitService.AwaitChange is not implemented"))
+func (UnimplementedWaitServiceHandler) AwaitChange(context.Context, *v1.AwaitChangeRequest) (*v1.AwaitChangeResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "carillon.cluster.v1.WaitService.AwaitChange is not implemented")
+}
+
+type waitServiceClient struct {
+	client *connect.Client
+}
+
+func (c *waitServiceClient) AwaitChange(ctx context.Context, req *v1.AwaitChangeRequest) (*v1.AwaitChangeResponse, error) {
+	var res v1.AwaitChangeResponse
+	if err := c.client.CallUnary(ctx, waitServiceAwaitChangeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+type waitServiceHandler struct{ svc WaitServiceHandler }
+
+func (h waitServiceHandler) awaitChange(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AwaitChangeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AwaitChange(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

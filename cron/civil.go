@@ -23,9 +23,6 @@ func CivilOf(year int, month time.Month, day, hour, minute, second int) Civil {
 	return Civil(time.Date(year, month, day, hour, minute, second, 0, time.UTC).Unix())
 }
 
-// Date returns the year, month and day of c.
-func (c Civil) Date() (year int, month time.Month, day int) { return c.wall().Date() }
-
 // Clock returns the hour, minute and second of c.
 func (c Civil) Clock() (hour, minute, second int) { return c.wall().Clock() }
 

@@ -70,11 +70,14 @@ func parseGolden(t *testing.T, n int, text string) goldenCase {
 		t.Fatalf("%s:%d: %d parts", goldenPath, n, len(parts))
 	}
 	gapText, repeatText, _ := strings.Cut(parts[2], " ")
-	gap, err1 := ParseGap(gapText)
-	repeat, err2 := ParseRepeat(repeatText)
-	after, err3 := time.Parse(time.RFC3339, parts[3])
-	count, err4 := strconv.Atoi(parts[4])
-	for _, err := range []error{err1, err2, err3, err4} {
+	gap, isGap := map[string]Gap{"shift": GapShift, "skip": GapSkip}[gapText]
+	repeat, isRepeat := map[string]Repeat{"first": RepeatFirst, "last": RepeatLast, "both": RepeatBoth}[repeatText]
+	if !isGap || !isRepeat {
+		t.Fatalf("%s:%d: unknown rules %q", goldenPath, n, parts[2])
+	}
+	after, err1 := time.Parse(time.RFC3339, parts[3])
+	count, err2 := strconv.Atoi(parts[4])
+	for _, err := range []error{err1, err2} {
 		if err != nil {
 			t.Fatalf("%s:%d: %v", goldenPath, n, err)
 		}

@@ -9,10 +9,6 @@ import (
 // are read again soon.
 var CachedKinds = []byte{KindReady, KindLeased}
 
-// KeyRun is an ascending list of keys with few other rows between them, so that one
-// scan can read them all.
-type KeyRun [][]byte
-
 // UsageOf is the usage in a shard's row.
 func UsageOf(row *storagev1.Usage) Usage { return rows.UsageOf(row) }
 

@@ -12,10 +12,6 @@ import (
 	"github.com/carillon-scheduler/carillon/store"
 )
 
-// ErrEncryptionKey means that the encryption key is wrong, is missing for an encrypted data directory, or was given for an
-// unencrypted one.
-var ErrEncryptionKey = datadir.ErrEncryptionKey
-
 // EncryptDataDir encrypts the data directory of a stopped node with the first key in keyFile. If it is interrupted, no node starts
 // on the directory until it has been called again. For an encrypted directory it only completes a key rotation.
 func EncryptDataDir(ctx context.Context, dataDir, keyFile string, logger *slog.Logger) (EncryptionStatus, error) {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"context"
 	"time"
 )
@@ -27,3 +28,22 @@ func (p *Pebble) SetCloseTimeout(d time.Duration) { p.gate.timeout = d }
 
 // AwaitCleanup returns when Pebble has removed the files that are obsolete now.
 func (p *Pebble) AwaitCleanup() { p.db.TestOnlyWaitForCleaning() }
+
+// Keep pins the rows with the given ascending keys in the cache, as reading ahead does. It reads the missing ones in one scan.
+func (s *Shard) Keep(run [][]byte) {
+	var first, last []byte
+	for _, key := range run {
+		if !s.cache.keep(s.cached, key) {
+			if last = key; first == nil {
+				first = key
+			}
+		}
+	}
+	if first == nil {
+		return
+	}
+	s.committed.Scan(first, append(bytes.Clone(last), 0), func(key, value []byte) bool {
+		s.keepRow(key, value)
+		return true
+	})
+}

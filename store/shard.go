@@ -90,27 +90,6 @@ func (s *Shard) NoteMissing(keys iter.Seq[[]byte]) {
 	})
 }
 
-// Keep pins rows in the cache that will be read later, however much is written until
-// then. Rows that are not cached are read, along with those between them, in one scan,
-// which is much cheaper than a Get for each.
-func (s *Shard) Keep(run fsm.KeyRun) {
-	var first, last []byte
-	for _, key := range run {
-		if !s.cache.keep(s.cached, key) {
-			if last = key; first == nil {
-				first = key
-			}
-		}
-	}
-	if first == nil {
-		return
-	}
-	s.committed.Scan(first, append(bytes.Clone(last), 0), func(key, value []byte) bool {
-		s.keepRow(key, value)
-		return true
-	})
-}
-
 // Holds reports whether Get can return the row without reading the engine.
 func (s *Shard) Holds(key []byte) bool {
 	_, state := s.overlay.get(key)

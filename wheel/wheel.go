@@ -59,7 +59,7 @@ type Wheel[T any] struct {
 }
 
 // slot is a linked list of entries. earliest is a lower bound on their times, and is
-// exact unless an entry was cancelled or moved.
+// exact unless an entry was cancelled.
 type slot struct {
 	head, tail uint32
 	earliest   int64
@@ -109,22 +109,9 @@ func (w *Wheel[T]) Cancel(h Handle) bool {
 	return true
 }
 
-// Move reschedules an entry, placing it after other entries with the same time. It
-// returns false if the entry has fired or was cancelled.
-func (w *Wheel[T]) Move(h Handle, at int64) bool {
-	id, e := w.find(h)
-	if e == nil {
-		return false
-	}
-	w.unlink(e)
-	e.at = at
-	w.link(id, e)
-	return true
-}
-
 // Next returns a lower bound on the time of the earliest entry; ok is false if the
 // wheel is empty. The bound is exact unless the earliest entry of a higher-level slot
-// was cancelled or moved. Unless entries were added since, it is later than the time
+// was cancelled. Unless entries were added since, it is later than the time
 // of the last Advance, so an owner that sleeps until Next never spins.
 func (w *Wheel[T]) Next() (at int64, ok bool) {
 	if w.slots[overdueSlot].head != 0 {
@@ -138,7 +125,7 @@ func (w *Wheel[T]) Next() (at int64, ok bool) {
 }
 
 // Advance removes every entry that is due at now and calls fn for it, in order of time
-// and then of insertion. It returns the number fired. fn may add, cancel and move
+// and then of insertion. It returns the number fired. fn may add and cancel
 // entries; any that become due are fired by the same call. If now is earlier than in a
 // previous call, only entries due by now fire, and the wheel's time does not go back.
 func (w *Wheel[T]) Advance(now int64, fn func(at int64, v T)) int {

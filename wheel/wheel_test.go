@@ -85,36 +85,31 @@ func TestHandlesDieWithTheirEntry(t *testing.T) {
 	if !w.Cancel(cancelled) {
 		t.Fatal("cancel of a live entry refused")
 	}
-	reused := w.Add(3, "in the same place")
+	w.Add(3, "in the same place")
 	for name, h := range map[string]wheel.Handle{"none": 0, "fired": fired, "cancelled": cancelled, "made up": 1 << 20} {
-		if w.Cancel(h) || w.Move(h, 9) {
+		if w.Cancel(h) {
 			t.Errorf("handle %q still works", name)
 		}
 	}
-	if !w.Move(reused, 4) {
-		t.Fatal("move of a live entry refused")
-	}
-	expect(t, "moved", advance(&w, 4), []firing{{4, "in the same place"}})
+	expect(t, "reused", advance(&w, 4), []firing{{3, "in the same place"}})
 }
 
-func TestTheCallbackMayAddCancelAndMove(t *testing.T) {
+func TestTheCallbackMayAddAndCancel(t *testing.T) {
 	w := wheel.New[string](0)
 	victim := w.Add(20, "victim")
-	mover := w.Add(20, "mover")
 	w.Add(10, "trigger")
 	var got []firing
 	w.Advance(30, func(at int64, v string) {
 		got = append(got, firing{at, v})
 		if v == "trigger" {
 			w.Cancel(victim)
-			w.Move(mover, 40)
 			w.Add(5, "added, overdue")
 			w.Add(15, "added, due")
 			w.Add(35, "added, not due")
 		}
 	})
 	expect(t, "fired", got, []firing{{10, "trigger"}, {5, "added, overdue"}, {15, "added, due"}})
-	expect(t, "rest", advance(w, 40), []firing{{35, "added, not due"}, {40, "mover"}})
+	expect(t, "rest", advance(w, 40), []firing{{35, "added, not due"}})
 }
 
 // TestBehavesLikeASortedSlice compares random operations with the obvious implementation.
@@ -155,24 +150,10 @@ func TestBehavesLikeASortedSlice(t *testing.T) {
 				model = slices.Delete(model, i, i+1)
 				cancelled = true
 			},
-			"move": func(t *rapid.T) {
-				if len(model) == 0 {
-					t.Skip("empty")
-				}
-				e := model[pick()]
-				model = slices.DeleteFunc(model, func(o entry) bool { return o.h == e.h })
-				e.at = instant()
-				if !w.Move(e.h, e.at) {
-					t.Fatalf("move of %v refused", e)
-				}
-				// At the end of the model: among equal instants what was moved last fires last.
-				model = append(model, e)
-				cancelled = true
-			},
 			"advance": func(t *rapid.T) {
 				to := instant()
 				var want []entry
-				// model is in the order of insertions and moves, so a stable sort by instant is the specification.
+				// model is in the order of insertions, so a stable sort by instant is the specification.
 				slices.SortStableFunc(model, byInstant)
 				for len(model) > 0 && model[0].at <= to {
 					want, model = append(want, model[0]), model[1:]

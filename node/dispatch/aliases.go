@@ -7,8 +7,6 @@ import (
 )
 
 type (
-	// Shares defines how a queue's executions are shared among its priorities.
-	Shares = fair.Shares
 	// Party identifies a tenant or, if Key is set, one of the tenant's fairness keys in a queue.
 	Party = tally.Party
 	// Want is the demand of one shard led here for one limit.
@@ -18,7 +16,7 @@ type (
 )
 
 // DefaultShares gives each priority about one and a half times the share of the one below.
-func DefaultShares() Shares { return fair.DefaultShares() }
+func DefaultShares() fair.Shares { return fair.DefaultShares() }
 
 // NewAsking starts an exchange for the result of Dispatcher.Wants. shards lists all shards of the cluster in order.
 // shardOf maps a job to its shard, and is also applied to a limit's kind and name to find its coordinator.

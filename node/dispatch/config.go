@@ -103,14 +103,8 @@ type Config struct {
 	ClockStands bool
 	// Hint notifies another node that queues in which it is interested have work that no local poll is taking; see
 	// SetInterest. A queue is hinted to a node at most once in 5 ms, and again every 200 ms while the work remains. The
-	// default does nothing.
+	// default does nothing. It is called on the planner's goroutine without the lock. It may call the dispatcher but must not block.
 	Hint func(node string, queues []string)
-	// InterestChanged is called, at most once in 5 ms, when polls are waiting for a queue that the last call to
-	// Interest did not return. It is not called when polls stop waiting. The default does nothing.
-	//
-	// Hint and InterestChanged are called on the planner's goroutine without the lock. They may call the dispatcher but
-	// must not block.
-	InterestChanged func()
 	// Starved is called when work is throttled for lack of permits; see Wants. It is called on the planner's goroutine
 	// without the lock and must not block. The default does nothing.
 	Starved func()
@@ -151,9 +145,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Hint == nil {
 		c.Hint = func(string, []string) {}
-	}
-	if c.InterestChanged == nil {
-		c.InterestChanged = func() {}
 	}
 	if c.Starved == nil {
 		c.Starved = func() {}

@@ -18,8 +18,6 @@ import (
 type told struct {
 	mu    sync.Mutex
 	hints []toldHint
-	// changed counts the calls of InterestChanged.
-	changed int
 	// then, if not nil, is called with each hint, on a goroutine of its own.
 	then func(node string, queues []string)
 }
@@ -41,11 +39,6 @@ func (o *told) config() dispatch.Config {
 				go then(node, queues)
 			}
 		},
-		InterestChanged: func() {
-			o.mu.Lock()
-			o.changed++
-			o.mu.Unlock()
-		},
 	}
 }
 
@@ -57,15 +50,6 @@ func (o *told) take() []toldHint {
 	hints := o.hints
 	o.hints = nil
 	return hints
-}
-
-func (o *told) changes() int {
-	synctest.Wait()
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	n := o.changed
-	o.changed = 0
-	return n
 }
 
 // mustBe checks hints, given as "node queue".

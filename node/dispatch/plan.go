@@ -50,7 +50,6 @@ func (d *Dispatcher) plan(now time.Time, next map[uint32][]*storagev1.Command) (
 	d.counts.Plans++
 	d.timers.plannedMS = nowMS
 	pl := &plan{d: d, number: d.counts.Plans, nowMS: nowMS, next: next, Alarm: timing.Alarm{Now: now, Sleep: math.MaxInt64}}
-	d.polls.PlanInterest(&pl.Alarm)
 	if !mayFire {
 		pl.WakeAfter(timing.GuardRecheck)
 		proposals := pl.takePiggybacked(len(next) > 0)

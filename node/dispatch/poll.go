@@ -243,15 +243,6 @@ func (d *Dispatcher) SetInterest(node string, queues []string) {
 	d.polls.SetInterest(node, queues, d.cfg.Clock())
 }
 
-// Interest returns the sorted names of at most MaxInterest queues for which local polls are waiting and can take more
-// leases. Non-blocking polls are not counted, so that a poll forwarded from another node does not attract hints to this
-// one.
-func (d *Dispatcher) Interest() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.polls.Interest()
-}
-
 // Offers returns those of the given queues from which a poll might get an execution immediately.
 func (d *Dispatcher) Offers(queues []string) (some []string) {
 	d.mu.Lock()

@@ -29,7 +29,7 @@ func (d *Dispatcher) PlanEntries(next map[uint32][]*storagev1.Command) (sleep ti
 // notify invokes the callbacks that the last plan scheduled. It does not hold the lock while they run.
 func (d *Dispatcher) notify() {
 	d.mu.Lock()
-	hints, changed := d.polls.TakeNotifications()
+	hints := d.polls.TakeHints()
 	starved := d.ready.Limiter.TakeStarved()
 	for _, h := range hints {
 		d.counts.Hints += uint64(len(h.Queues))
@@ -37,9 +37,6 @@ func (d *Dispatcher) notify() {
 	d.mu.Unlock()
 	for _, h := range hints {
 		d.cfg.Hint(h.Node, h.Queues)
-	}
-	if changed {
-		d.cfg.InterestChanged()
 	}
 	if starved {
 		d.cfg.Starved()

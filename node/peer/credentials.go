@@ -168,9 +168,6 @@ func deriveCA(secret Secret) (*x509.Certificate, ed25519.PrivateKey, error) {
 	return ca, key, nil
 }
 
-// Store returns the id of the store that the credentials were issued to.
-func (c *Credentials) Store() string { return c.store }
-
 // serverConfig returns the TLS configuration for the node's port. It offers protos in order of preference.
 func (c *Credentials) serverConfig(protos ...string) *tls.Config {
 	return &tls.Config{

@@ -205,13 +205,6 @@ func (t *Tracker) History() History {
 	return slices.Clone(t.history)
 }
 
-// Begun reports whether Begin has recorded the current run.
-func (t *Tracker) Begun() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.begun
-}
-
 // Announcement appends to b what a peer should pass to Decode and Hear: the whole history on first contact, and afterwards
 // only the current run. It appends nothing before Begin.
 func (t *Tracker) Announcement(b []byte, firstContact bool) []byte {

@@ -16,8 +16,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
 	"github.com/carillon-scheduler/carillon/internal/base/atomicfile"
-	"github.com/carillon-scheduler/carillon/internal/control"
-	"github.com/carillon-scheduler/carillon/node/peer"
 )
 
 // Versions of the directory layout. Only encrypted directories have the second, so that releases without encryption refuse them and
@@ -225,15 +223,6 @@ func (d *Dir) Ident() Ident {
 
 // TLSDir returns the directory in which earlier releases kept the node's certificate. A start removes it.
 func (d *Dir) TLSDir() string { return d.file(tlsDir) }
-
-// TLSFiles returns the paths of the files in TLSDir.
-func (d *Dir) TLSFiles() control.TLSFiles {
-	return control.TLSFiles{
-		CA:   filepath.Join(d.TLSDir(), peer.CAFile),
-		Cert: filepath.Join(d.TLSDir(), peer.CertFile),
-		Key:  filepath.Join(d.TLSDir(), peer.KeyFile),
-	}
-}
 
 // EtcdDir returns the directory of the etcd member's database.
 func (d *Dir) EtcdDir() string { return d.file(etcdDir) }

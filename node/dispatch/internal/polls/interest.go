@@ -2,7 +2,6 @@ package polls
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -39,18 +38,11 @@ type Hint struct {
 	Queues []string
 }
 
-// outbox collects the notifications to send after a plan.
+// outbox collects the hints to send after a plan.
 type outbox struct {
 	// hintPending lists the queues that may have work for other nodes' polls.
 	hintPending []*queue
 	hints       []Hint
-	// wanted is the set of queues with a blocking poll on their wait list. reported is that set as of the last call to
-	// Interest.
-	wanted, reported map[string]struct{}
-	// unreported means that wanted has gained a queue that is not in reported. changed means that
-	// Config.InterestChanged is to be called, and changedAt is when that was last decided.
-	unreported, changed bool
-	changedAt           time.Time
 }
 
 // SetInterest replaces the list of queues for which polls are waiting on another node.
@@ -90,14 +82,6 @@ func (t *Table) SetInterest(node string, queues []string, now time.Time) {
 	t.wakePlanner()
 }
 
-// Interest returns the queues that have a blocking poll on their wait list, and marks them as reported.
-func (t *Table) Interest() []string {
-	o := &t.outbox
-	o.reported, o.unreported = maps.Clone(o.wanted), false
-	list := slices.Sorted(maps.Keys(o.wanted))
-	return list[:min(len(list), MaxInterest)]
-}
-
 // markChanged records that the queue may have new work for interested peers.
 func (t *Table) markChanged(q *queue) {
 	for _, in := range q.interests {
@@ -114,21 +98,6 @@ func (t *Table) scheduleHint(q *queue) {
 	}
 }
 
-// countWaiter adds by, which is 1 or -1, to the number of blocking polls on the queue's wait list.
-func (t *Table) countWaiter(q *queue, by int) {
-	o := &t.outbox
-	q.waiting += by
-	switch {
-	case q.waiting == 0:
-		delete(o.wanted, q.name)
-	case q.waiting == 1 && by > 0:
-		o.wanted[q.name] = struct{}{}
-		if _, reported := o.reported[q.name]; !reported {
-			o.unreported = true
-		}
-	}
-}
-
 // pollLeft is called when p leaves q's wait list, and schedules hints about the work that remains. A non-blocking poll
 // that took nothing suggests that there is nothing to take, so the work is then hinted at the repeat interval rather
 // than as new.
@@ -141,13 +110,6 @@ func (t *Table) pollLeft(q *queue, p *Poll) {
 	}
 	t.scheduleHint(q)
 	t.wakePlanner()
-}
-
-// PlanInterest schedules a call to Config.InterestChanged if there is unreported interest.
-func (t *Table) PlanInterest(a *timing.Alarm) {
-	if o := &t.outbox; o.unreported && !a.WaitsUntil(o.changedAt.Add(timing.InterestEvery)) {
-		o.unreported, o.changed, o.changedAt = false, true, a.Now
-	}
 }
 
 // PlanHints collects hints for the queues that have work and interested peers but no local poll.
@@ -196,9 +158,8 @@ func (t *Table) nextToHint(q *queue, a *timing.Alarm) *peer {
 	return nil
 }
 
-// TakeNotifications returns what PlanHints and PlanInterest have scheduled since the last call.
-func (t *Table) TakeNotifications() (hints []Hint, interestChanged bool) {
-	o := &t.outbox
-	hints, interestChanged, o.hints, o.changed = o.hints, o.changed, nil, false
-	return hints, interestChanged
+// TakeHints returns what PlanHints has scheduled since the last call.
+func (t *Table) TakeHints() (hints []Hint) {
+	hints, t.outbox.hints = t.outbox.hints, nil
+	return hints
 }

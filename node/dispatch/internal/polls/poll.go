@@ -87,15 +87,7 @@ func (t *Table) Add(req *backend.PollRequest, waits bool, now time.Time) *Poll {
 // Join adds a call to a poll. If waits is set, the poll becomes blocking.
 func (t *Table) Join(p *Poll, waits bool) {
 	p.waiters++
-	if p.joined = true; p.waits || !waits {
-		return
-	}
-	p.waits = true
-	for i, q := range p.queues {
-		if p.waitElems[i] != nil {
-			t.countWaiter(q, 1)
-		}
-	}
+	p.joined, p.waits = true, p.waits || waits
 }
 
 // Expire ends one call's wait. It returns true if the call can return at once, because other calls keep the poll open
@@ -153,9 +145,6 @@ func (t *Table) enqueue(p *Poll) {
 			p.waitElems[i] = q.waitList.InsertBefore(p, next)
 		}
 		t.markHot(q)
-		if p.waits {
-			t.countWaiter(q, 1)
-		}
 	}
 }
 
@@ -165,9 +154,6 @@ func (t *Table) dequeue(p *Poll) {
 		if p.waitElems[i] != nil {
 			q.waitList.Remove(p.waitElems[i])
 			p.waitElems[i] = nil
-			if p.waits {
-				t.countWaiter(q, -1)
-			}
 			t.pollLeft(q, p)
 		}
 	}

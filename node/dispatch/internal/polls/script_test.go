@@ -48,7 +48,7 @@ func TestScripts(t *testing.T) {
 				table.Match(r, alarm)
 				table.PlanHints(alarm)
 				out = r.claims
-				hints, _ := table.TakeNotifications()
+				hints := table.TakeHints()
 				for _, h := range hints {
 					out = append(out, "hint", h.Node)
 				}

@@ -48,7 +48,7 @@ type Table struct {
 func New(index *ready.Index, active *leases.Index, wakePlanner func()) *Table {
 	return &Table{
 		index: index, leases: active, wakePlanner: wakePlanner, byClaim: map[string]*Poll{}, mixes: fair.NewMixes(),
-		queues: map[string]*queue{}, peers: map[string]*peer{}, outbox: outbox{wanted: map[string]struct{}{}},
+		queues: map[string]*queue{}, peers: map[string]*peer{},
 	}
 }
 
@@ -82,8 +82,6 @@ type queue struct {
 	// Until congestedUntil, this node is the bottleneck rather than the queue's workers. delayedUntil is the sum from which
 	// NoteDelay decides that.
 	congestedUntil, delayedUntil time.Time
-	// waiting counts the blocking polls in waitList.
-	waiting int
 	// interests lists the peers' interests in the queue. hintPending means that the queue is in outbox.hintPending.
 	interests   []*interest
 	hintPending bool

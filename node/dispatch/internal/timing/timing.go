@@ -75,8 +75,6 @@ const (
 	HintEvery = 5 * time.Millisecond
 	// HintAgain is the interval at which a hint is repeated, in case it or the resulting poll was lost.
 	HintAgain = 200 * time.Millisecond
-	// InterestEvery is the minimum interval between reports that local polls are waiting for more queues.
-	InterestEvery = 5 * time.Millisecond
 )
 
 // Alarm passes the time to the decisions of a plan, and collects how long the planner may sleep afterwards.

@@ -410,7 +410,7 @@ func TestALostCallerGivesLeasesBack(t *testing.T) {
 func TestAnAnswerThatCannotBeWrittenGivesLeasesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, _, _ := three(t)
-		_, handler := NewHandler(HandlerConfig{Self: "a", Local: func() Local { return a }, Member: member{a}})
+		_, handler := NewHandler(HandlerConfig{Self: "a", Local: a.current, Poller: func() *Poller { return a.poller }, Member: member{a}})
 		a.work.add(1, "q", 3)
 		body, err := (codec.Proto{}).Marshal(&clusterv1.PollRequest{Store: "a", ClaimId: "c1", Queues: []string{"q"}, Max: 5})
 		if err != nil {
@@ -638,7 +638,7 @@ func TestAnAnswerHoldsNoMoreThanFits(t *testing.T) {
 		for _, e := range a.work.ready {
 			e.Result = make([]byte, maxResponseBytes/2-1000)
 		}
-		s := &server{cfg: HandlerConfig{Self: "a", Local: a.current}}
+		s := &server{cfg: HandlerConfig{Self: "a", Local: a.current, Poller: func() *Poller { return a.poller }}}
 		res, err := s.Poll(t.Context(), &clusterv1.PollRequest{Store: "a", ClaimId: "c1", Queues: []string{"q"}, Max: 3})
 		if err != nil || len(res.Executions) != 2 {
 			t.Fatalf("%v, %v", res, err)

@@ -76,7 +76,10 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 		stopping, stop := context.WithCancel(context.Background())
 		defer stop()
 		p := &pair{pool.Client("b:1", httpClient{}), make(chan string, 10), make(chan net.Conn, 10), stop}
-		service := route.NewService(route.HandlerConfig{Self: "b", Local: func() route.Local { return slowLeader{released: p.released} }})
+		poller := route.NewPoller(route.New(route.Config{Self: "b"}), route.PollerConfig{})
+		service := route.NewService(route.HandlerConfig{
+			Self: "b", Local: func() route.Local { return slowLeader{released: p.released} }, Poller: func() *route.Poller { return poller },
+		})
 		running.Go(func() {
 			pool.Run(t.Context(), func(context.Context, string) (net.Conn, error) {
 				time.Sleep(time.Millisecond)

@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"log/slog"
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
@@ -37,7 +36,8 @@ func (fixedKey) SigningKey() []byte { return []byte("the signing key of this tes
 
 func TestEnforceAcceptsOnlyLeasesThatWereSignedWithAKey(t *testing.T) {
 	for authenticator, want := range map[access.Authenticator]bool{fixedKey{}: true, Unguarded{}: false} {
-		c := &Caller{guard: New(authenticator, Unguarded{}, Unguarded{}, State{}, slog.Default()), Mode: access.Enforce}
+		c := CallerOf(t.Context())
+		c.guard.authenticator, c.Mode = authenticator, access.Enforce
 		token := c.SignLease(LeaseToken{Shard: 1, Fencing: 7}, "execution")
 		if got := c.AcceptsLease(token, "execution"); got != want {
 			t.Errorf("with the key %q, the token is accepted: %t", authenticator.SigningKey(), got)

@@ -1,12 +1,12 @@
 import { durationMs } from "@bufbuild/protobuf/wkt";
 import type { ContextValues } from "@connectrpc/connect";
 import type { Beats } from "./beats.js";
-import { isFinal } from "./errors.js";
+import { isFinal, ServerTooOld } from "./errors.js";
 import type { Exchanger } from "./exchange.js";
 import type { ExecutionDelivery } from "./execution.js";
 import type { ClaimResponse, Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import type { Platform } from "./platform.js";
-import { isLastChance, Prefetch } from "./prefetch.js";
+import { Prefetch } from "./prefetch.js";
 import { newKey, retryingKey, tryMs } from "./retry.js";
 import { homeKey } from "./spread.js";
 import { StallDetector } from "./stall.js";
@@ -55,7 +55,8 @@ export class Claims {
   readonly #home: { name: string };
   readonly #progress = new StallDetector();
   readonly #prefetch: Prefetch;
-  #unanswered = false;
+  /** The latest error, until a claim succeeds. */
+  #failure: unknown;
 
   constructor(worker: WorkerSetup, { platform, exchanger, beats, slots, home }: Parts) {
     this.#worker = worker;
@@ -67,9 +68,12 @@ export class Claims {
     this.#prefetch = new Prefetch(worker.config.prefetch);
   }
 
-  /** Reports whether a claim has outlasted all its timeouts, as it does if an interceptor never returns. */
-  isStuck(): boolean {
-    return this.#progress.isStalled();
+  /** Returns why the worker cannot claim. The loop is stuck if a claim outlasts all its timeouts, as when an interceptor never returns. */
+  problem(): string | undefined {
+    if (this.#failure instanceof ServerTooOld) {
+      return `the worker cannot claim jobs: ${this.#failure.message}`;
+    }
+    return this.#progress.isStalled() ? "the claim loop is stuck" : undefined;
   }
 
   /** Claims until `stop` is aborted. A claim whose response is lost keeps its id and its size until it has one. */
@@ -95,7 +99,9 @@ export class Claims {
         if (answer === undefined) {
           this.#exchanger.follow(false);
           const context = this.#claimContext().set(retryingKey, this.#sayUnanswered);
-          answer = await this.#worker.claim(claim.id, !repeated, claim.n, waitMs, stop, context);
+          // A long poll would hide that the server has been upgraded.
+          const pollMs = this.#failure instanceof ServerTooOld ? 0 : waitMs;
+          answer = await this.#worker.claim(claim.id, !repeated, claim.n, pollMs, stop, context);
         }
         this.#exchanger.follow(answer.suggestExchange);
         this.#sayAnswered();
@@ -127,7 +133,7 @@ export class Claims {
     const free = this.#worker.config.concurrency - this.#slots.taken();
     const kept: ExecutionDelivery[] = [];
     for (const e of claimed) {
-      if (kept.length >= free && isLastChance(e.lease)) {
+      if (kept.length >= free && e.lease.lastChance) {
         this.#exchanger.follow(false);
         this.#slots.release(e);
       } else {
@@ -141,17 +147,20 @@ export class Claims {
     return this.#platform.claimContext().set(homeKey, this.#home);
   }
 
-  /** Tells at once that a claim failed, but not again until one was answered. */
+  /** Logs the first failure of an outage, and the first that needs an upgrade of the server. */
   readonly #sayUnanswered = (error: unknown, isFailover = false): void => {
-    if (!this.#unanswered && !isFailover) {
-      this.#unanswered = true;
+    if (isFailover) {
+      return;
+    }
+    if (this.#failure === undefined || (error instanceof ServerTooOld && !(this.#failure instanceof ServerTooOld))) {
       this.#worker.config.logger.warn("claim failed, trying until one is answered", { error });
     }
+    this.#failure = error;
   };
 
   #sayAnswered(): void {
-    if (this.#unanswered) {
-      this.#unanswered = false;
+    if (this.#failure !== undefined) {
+      this.#failure = undefined;
       this.#worker.config.logger.info("claims are answered again");
     }
   }

@@ -140,6 +140,13 @@ export class PermissionDeniedError extends CarillonError {
   }
 }
 
+/** No address has a server that the call may be sent to. It fails a single call, but a worker keeps trying until the upgrade. */
+export class ServerTooOld extends CarillonError {
+  constructor() {
+    super("the server is older than 0.6.0, and must be upgraded first", Code.FailedPrecondition, { notApplied: true });
+  }
+}
+
 /** Marks a failure, as the error or one of its causes, in which a job names a kind or an argument that only newer code may know. */
 export class NeedsNewerWorker extends Error {
   readonly kind: string;
@@ -150,14 +157,14 @@ export class NeedsNewerWorker extends Error {
   }
 }
 
-/** Fails an attempt that the server is too old for. Like the error above, it makes the job wait for the upgrade. */
+/** Fails an attempt that needs the cluster to finish its upgrade. Like the error above, it makes the job wait. */
 export class NeedsNewerServer extends NeedsNewerWorker {
   constructor(message: string) {
     super("", message);
   }
 }
 
-brand({ CarillonError, UnauthenticatedError, PermissionDeniedError, NeedsNewerWorker, NeedsNewerServer });
+brand({ CarillonError, UnauthenticatedError, PermissionDeniedError, ServerTooOld, NeedsNewerWorker, NeedsNewerServer });
 
 /** Returns an error of the most specific class for its code. */
 function newError(message: string, code: Code, details: Details): CarillonError {
@@ -221,7 +228,7 @@ export function mayRepeat(e: CarillonError, identified: boolean): boolean {
   }
   // Without a hint, exhausted is about the size of a message, or a full quota.
   const shed = e.code === Code.ResourceExhausted && e.retryAfterMs !== undefined;
-  return shed || e.code === Code.Unavailable || e.code === Code.DeadlineExceeded || broken(e);
+  return shed || e.code === Code.Unavailable || e.code === Code.DeadlineExceeded || broken(e) || e instanceof ServerTooOld;
 }
 
 /** Reports whether a message was refused as it is: a field is at fault, or its size. */

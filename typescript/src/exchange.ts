@@ -42,8 +42,8 @@ export function sizeOf({ outcome, logs }: CompleteItem): number {
 }
 
 /**
- * Sends a busy worker's completions together with its next claim. It is active while the server suggests it, which older servers never
- * do. An exchange is tried once. If it fails in any way, its parts are repeated as Complete and as Claim.
+ * Sends a busy worker's completions together with its next claim. It is active while the server suggests it. An exchange is tried
+ * once. If it fails in any way, its parts are repeated as Complete and as Claim.
  */
 export class Exchanger {
   readonly #carillon: Carillon;

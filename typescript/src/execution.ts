@@ -288,7 +288,7 @@ function durable<T>(execution: Execution, call: (journal: Journal) => Promise<un
   if (journal === undefined) {
     return Promise.reject(new TypeError("a durable call needs an attempt that a worker is running; in a test, use the server of /testing"));
   }
-  return journal.begin(() => call(journal)) as Promise<T>;
+  return journal.calls.begin(() => call(journal)) as Promise<T>;
 }
 
 brand({ Execution });

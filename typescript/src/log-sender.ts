@@ -9,8 +9,6 @@ const delayMs = 1000;
 /** The limits of one request. The size exceeds what one attempt can have buffered. */
 const maxBytes = 128 << 10;
 const maxItems = 1000;
-/** The API revision that added logs. */
-const logsRevision = 3;
 
 /**
  * Sends the logs of running attempts, in heartbeats of their own so that no lease depends on a large request. It makes one request
@@ -28,19 +26,6 @@ export class LogSender {
     this.#worker = worker;
     this.#work = work;
     work.addEventListener("abort", () => clearTimeout(this.#timer));
-  }
-
-  /** Warns, in the background, if the server would silently ignore the lines. A worker may start before its server, so it waits. */
-  warnIfUnsupported(): void {
-    const { carillon, config } = this.#worker;
-    carillon.cluster
-      .getClock({}, { signal: this.#work, timeoutMs: 0 })
-      .then(({ apiRevision }) => {
-        if (apiRevision < logsRevision) {
-          config.logger.warn("the server is too old to store logs; upgrade it");
-        }
-      })
-      .catch(() => {}); // Claims report why calls fail.
   }
 
   /** Gives an execution with unsent lines a turn. */

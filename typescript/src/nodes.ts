@@ -9,7 +9,7 @@ export enum Health {
   Unreachable,
   /** It reports that it cannot reach a majority. */
   Isolated,
-  /** It cannot serve some shards, which may be true of every node. An isolated node of an older release reveals only this. */
+  /** It cannot serve some shards, which may be true of every node. */
   Degraded,
   Healthy,
 }

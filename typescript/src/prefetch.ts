@@ -1,11 +1,6 @@
 /** Keeps last attempts from being prefetched, because a crash would make dead letters of jobs that never started. */
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 
-/** Reports whether losing a lease would make its job a dead letter. Servers before 0.5.0 do not say. */
-export function isLastChance(lease: Lease): boolean {
-  return lease.lastChance || (lease.maxAttempts > 0 && lease.attempt - lease.uncountedAttempts >= lease.maxAttempts);
-}
-
 /** A worker prefetches once it has seen what its queues hold. After a last attempt, it first waits for as many other jobs as it would. */
 export class Prefetch {
   readonly #configured: number;
@@ -21,6 +16,6 @@ export class Prefetch {
   }
 
   observe(leases: Lease[]): void {
-    this.#jobsToSee = leases.some(isLastChance) ? this.#configured : Math.max(0, this.#jobsToSee - leases.length);
+    this.#jobsToSee = leases.some((lease) => lease.lastChance) ? this.#configured : Math.max(0, this.#jobsToSee - leases.length);
   }
 }

@@ -13,13 +13,14 @@ import { Code, createContextKey, type ContextValues, type StreamResponse, type T
 import { newTokenSecret } from "./auth.js";
 import { hasUnavailableItem, itemErrors, sendSplitting } from "./batch.js";
 import { addIdentity, addItemIdentities, refuseOwnKey } from "./creates.js";
-import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus } from "./errors.js";
-import { isSafeToRetry, needOf, withRetryKey } from "./facts.js";
+import { ambiguousItems, CarillonError, elsewhere, isIsolated, mayRepeat, proxyStatus, ServerTooOld } from "./errors.js";
+import { isSafeToRetry, withRetryKey } from "./facts.js";
+import { ClusterService } from "./gen/carillon/v1/cluster_service_pb.js";
 import { withJobIdentities, withJobTraces } from "./identity.js";
 import { LeaderFinder } from "./leader.js";
 import { Abandoned, Monitor } from "./monitor.js";
 import { homeName, leaderHint, Nodes } from "./nodes.js";
-import { Revisions } from "./revision.js";
+import { RevisionCheck } from "./revision.js";
 import { Directory, homeKey, Spreader } from "./spread.js";
 import { backoff, firstDelayMs, sleep } from "./time.js";
 import { readWarnings, type WarningHandler } from "./warnings.js";
@@ -64,7 +65,7 @@ export class RetryingTransport implements Transport {
   readonly #spreader: Spreader;
   readonly #directory: Directory;
   readonly #monitors: Monitor[];
-  readonly #revisions: Revisions;
+  readonly #revisions: RevisionCheck;
   readonly #onWarning: WarningHandler;
   readonly #budget = new Budget();
   /** Calls that are under way. */
@@ -80,7 +81,7 @@ export class RetryingTransport implements Transport {
     this.#spreader = new Spreader(this.#nodes);
     this.#directory = new Directory(this.#nodes);
     this.#monitors = nodes.map((_, index) => new Monitor(this.#nodes, index));
-    this.#revisions = new Revisions(nodes);
+    this.#revisions = new RevisionCheck(nodes);
     this.#onWarning = onWarning;
   }
 
@@ -155,7 +156,8 @@ export class RetryingTransport implements Transport {
     const lengthy = call.tryMs > lengthyMs;
     // On a slow link the call itself can make each node in turn fail its health check, so interruptions are limited.
     let interruptions = call.identified && !lengthy ? transports.length - 1 : 0;
-    const need = needOf(method, call.message);
+    // Operators need these calls during a rolling upgrade.
+    const suitsAnyServer = method.parent.typeName === ClusterService.typeName;
     const home = contextValues?.get(homeKey) ?? { name: "" };
     this.#budget.called();
     for (let tries = 1; ; tries++) {
@@ -166,9 +168,9 @@ export class RetryingTransport implements Transport {
       let node = this.#directory.find(home.name) ?? this.#nodes.current();
       let isSent = false;
       try {
-        if (!this.#revisions.meets(node, need)) {
+        if (!suitsAnyServer && !this.#revisions.hasPassed(node)) {
           const by = { deadline: Math.min(deadline, performance.now() + tryMs), header, contextValues };
-          const route = (signal: AbortSignal) => this.#revisions.route(node, need, tries, { ...by, signal });
+          const route = (signal: AbortSignal) => this.#revisions.route(node, tries, { ...by, signal });
           node = await (interruptions > 0 ? this.#monitors[node]!.watch(signal, route) : route(signal));
         }
         isSent = true;
@@ -197,7 +199,7 @@ export class RetryingTransport implements Transport {
           interruptions--;
         }
         const failover = failed instanceof Abandoned || (other && tries < transports.length);
-        if (lengthy && !failover && proxyStatus(thrown) === 504) {
+        if (failed instanceof ServerTooOld || (lengthy && !failover && proxyStatus(thrown) === 504)) {
           throw failed;
         }
         const budgeted = !failover && (failed.code === Code.ResourceExhausted || failed.code === Code.DeadlineExceeded);

@@ -118,9 +118,6 @@ export class Run {
       return;
     }
     stop.addEventListener("abort", wake);
-    if (this.#worker.config.captureLogs) {
-      this.#logs.warnIfUnsupported();
-    }
     try {
       await this.#worker.prepare?.(stop, this.#work.signal, this.#worker.config.logger);
       await this.#claims.run(this.#stopping.signal);
@@ -150,7 +147,7 @@ export class Run {
     if (this.#stopping.signal.aborted) {
       return this.#fatal;
     }
-    return this.#startProblem ?? this.#platform.problem?.() ?? (this.#claims.isStuck() ? "the claim loop is stuck" : undefined);
+    return this.#startProblem ?? this.#platform.problem?.() ?? this.#claims.problem();
   }
 
   #accept(lease: Lease, grantedAt: number): ExecutionDelivery {

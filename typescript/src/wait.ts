@@ -1,14 +1,11 @@
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Client } from "@connectrpc/connect";
 import { CarillonError, Code } from "./errors.js";
 import type { ActivityService } from "./gen/carillon/v1/activity_service_pb.js";
 import type { Execution, PayloadFormat } from "./gen/carillon/v1/execution_pb.js";
-import { CreateJobRequestSchema, type CreateJobResponse, type JobService } from "./gen/carillon/v1/job_service_pb.js";
-import { withJobIdentities } from "./identity.js";
+import type { CreateJobRequestSchema, CreateJobResponse, JobService } from "./gen/carillon/v1/job_service_pb.js";
 import { endedKey } from "./keys.js";
 import { currentWaitObserver } from "./result-waits.js";
-import { newKey } from "./retry.js";
-import { isTooOld } from "./revision.js";
 import { durationFromMs } from "./time.js";
 
 /** Options for waiting for a job. */
@@ -28,28 +25,17 @@ const pollMs = 30_000;
 /** How long a create waits. It is short because until it returns, the caller does not have the job's id. */
 const createWaitMs = 250;
 
-/** Creates a job and waits briefly for its end, unless no node supports that. */
+/** Creates a job and waits briefly for its end. */
 export async function createWithWait(
   jobs: Client<typeof JobService>,
-  input: MessageInitShape<typeof CreateJobRequestSchema>,
+  request: MessageInitShape<typeof CreateJobRequestSchema>,
   signal: AbortSignal | undefined,
 ): Promise<CreateJobResponse> {
-  // Both calls have the same identity, because a try of the first may have reached a newer node.
-  const request = withJobIdentities(create(CreateJobRequestSchema, input), newKey);
-  const schedule = request.job?.schedule?.when.case;
+  const schedule = request.job?.schedule?.when?.case;
   if (schedule === "every" || schedule === "cron") {
     throw new CarillonError("a recurring job has no single result to wait for", Code.InvalidArgument, { notApplied: true });
   }
-  try {
-    return await jobs.createJob({ ...request, wait: durationFromMs(createWaitMs) }, { signal });
-  } catch (first) {
-    if (!isTooOld(first)) {
-      throw first;
-    }
-    return jobs.createJob(request, { signal }).catch((error: unknown) => {
-      throw error instanceof CarillonError && !first.notApplied ? Object.assign(error, { notApplied: false }) : error;
-    });
-  }
+  return jobs.createJob({ ...request, wait: durationFromMs(createWaitMs) }, { signal });
 }
 
 /** Repeats the long poll until the execution of the job, or of its debounce's replacement, is in a final state. */

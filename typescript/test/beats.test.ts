@@ -1,11 +1,11 @@
 // Heartbeats, against a server that answers as each test says.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
+import { ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { Carillon, Code, durationFromMs, Worker, type Execution, type Handler } from "@carillon-scheduler/client";
 import { HeartbeatStatus, WorkerService } from "@carillon-scheduler/client/v1";
 import { useVirtualClock } from "./clock.js";
-import { eventually, quiet } from "./server.js";
+import { eventually, nodeWith, quiet } from "./server.js";
 
 type Methods = ServiceImpl<typeof WorkerService>;
 
@@ -29,7 +29,7 @@ function claims(...answers: ReturnType<typeof lease>[][]): Methods["claim"] {
 /** Runs a worker on a virtual clock until done returns true, which must take less than a virtual minute. */
 async function workUntil(t: TestContext, methods: Partial<Methods>, handler: Handler, done: () => boolean, what: string) {
   useVirtualClock(t);
-  const transport = createRouterTransport(({ service }) => service(WorkerService, { complete, ...methods }));
+  const transport = nodeWith(({ service }) => service(WorkerService, { complete, ...methods }));
   const stop = new AbortController();
   const config = { queues: ["q"], concurrency: 1000, graceMs: 0, logger: quiet, captureLogs: true };
   const run = new Worker(new Carillon([transport]), config, handler).run(stop.signal);

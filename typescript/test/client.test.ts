@@ -11,7 +11,7 @@ import { after, at, Carillon, CarillonError, Code, cron, every } from "@carillon
 import * as v1 from "@carillon-scheduler/client/v1";
 import { JobService, QueueService, RetryHintSchema } from "@carillon-scheduler/client/v1";
 import { deadlineAfterTwoTries, useVirtualClock } from "./clock.js";
-import { freePort, startServer } from "./server.js";
+import { freePort, nodeWith, startServer } from "./server.js";
 
 const server = await startServer("--cors-origin", "https://console.example");
 
@@ -25,11 +25,11 @@ async function failure(call: Promise<unknown>): Promise<CarillonError> {
   assert.fail("the call succeeded");
 }
 
-/** Returns interceptors, and the list to which they add the host of each request about jobs, which leaves out health checks. */
-function recordHosts(): [Interceptor[], string[]] {
+/** Returns interceptors, and the list to which they add the host of each request to some services, which leaves out health checks. */
+function recordHosts(services: unknown[] = [JobService]): [Interceptor[], string[]] {
   const hosts: string[] = [];
   const record: Interceptor = (next) => (request) => {
-    if (request.service === JobService) {
+    if (services.includes(request.service)) {
       hosts.push(new URL(request.url).host);
     }
     return next(request);
@@ -89,13 +89,13 @@ test("an allowed origin may call from a browser, with the headers of both protoc
 
 test("the next address is used when one is unavailable", async () => {
   const dead = `127.0.0.1:${await freePort()}`;
-  const [interceptors, hosts] = recordHosts();
+  const [interceptors, hosts] = recordHosts([JobService, v1.ClusterService]);
   for (const carillon of [
     node.connect(`${dead},${server.address}`, { interceptors }),
     web.connect(`${dead},http://${server.address}/`, { interceptors }),
   ]) {
     await carillon.jobs.listJobs({});
-    assert.deepEqual(hosts.splice(0), [dead, server.address]);
+    assert.deepEqual(hosts.splice(0), [dead, server.address, server.address]); // The first request to each address checks its version.
     carillon.close();
   }
 });
@@ -132,7 +132,7 @@ function flaky(failures: number, hint: boolean, calls: string[]): Transport {
       throw unavailable(hint);
     }
   };
-  return createRouterTransport(({ service }) => {
+  return nodeWith(({ service }) => {
     service(JobService, {
       createJob: (request) => {
         calls.push(request.idempotencyKey);
@@ -174,7 +174,7 @@ test("a call is repeated under one identity", async () => {
 
 test("a job without an id or a key gets a time-ordered id, which retries keep", async () => {
   const sent: string[] = [];
-  const transport = createRouterTransport(({ service }) => {
+  const transport = nodeWith(({ service }) => {
     service(JobService, {
       createJob: ({ job }) => {
         if (sent.push(job!.id) === 1) {
@@ -214,7 +214,7 @@ test("a call without identity is repeated only if nothing was done", async () =>
 test("retries after overload end with the budget", async (t) => {
   useVirtualClock(t);
   let calls = 0;
-  const overloaded = createRouterTransport(({ service }) =>
+  const overloaded = nodeWith(({ service }) =>
     service(JobService, {
       createJob: () => {
         calls++;

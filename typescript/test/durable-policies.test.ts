@@ -212,22 +212,25 @@ test("the result that fills the journal is recorded, and no function is called a
   assert.equal(calls, 33);
 });
 
-test("on a server before 0.5.0, the job waits for the upgrade before any effect", async (t) => {
+test("until the upgrade to 0.6.0 is finished, a job that catches an error waits before any further effect", async (t) => {
   let failed: Failed | undefined;
   const hideLevel: Interceptor = (next) => async (request) => {
     const outcome = isMessage(request.message, CompleteRequestSchema) ? request.message.items[0]!.outcome : undefined;
     failed ??= outcome?.case === "failed" ? outcome.value : undefined;
     const response = await next(request);
     if (isMessage(response.message, ClaimResponseSchema)) {
-      response.message.leases.forEach((lease) => (lease.level = 0));
+      response.message.leases.forEach((lease) => (lease.level = 5));
       response.message.suggestExchange = false;
     }
     return response;
   };
   let calls = 0;
-  await launchWith(t, connect(server.address, { interceptors: [hideLevel] }), (e) => e.run("step", () => calls++).catch(() => {}));
+  await launchWith(t, connect(server.address, { interceptors: [hideLevel] }), async (e) => {
+    await e.run("charge", () => Promise.reject(new Error("declined"))).catch(() => {});
+    await e.run("refund", () => calls++);
+  });
   await eventually(() => failed !== undefined, () => "the attempt fails");
-  assert.match(failed!.error, /upgrade every node to 0.5.0/);
+  assert.match(failed!.error, /"charge", finish the upgrade of all nodes to version 0.6.0/);
   assert.deepEqual([calls, failed!.waitForUpgrade?.seconds], [0, 3600n]);
 });
 

@@ -45,25 +45,17 @@ test("a result in the response needs no further request", async (t) => {
   await assert.rejects(double.enqueueAndWait(client, 1, { schedule: every(60_000) }), { code: Code.InvalidArgument, notApplied: true });
 });
 
-test("after a lost response and a rollback, the same job is created without a wait", async (t) => {
+test("after a lost response, the same job is created", async (t) => {
   startWorker(t);
-  let isOld = false;
-  const { client, methods, creates } = observed(t, (next) => async (request) => {
+  const { client, creates } = observed(t, (next) => async (request) => {
     const response = await next(request);
-    if (request.method.name === "CreateJob" && !isOld) {
-      isOld = true;
+    if (request.method.name === "CreateJob" && creates.length === 1) {
       throw new ConnectError("lost", Code.Unavailable);
-    }
-    if (request.method.name === "GetClock" && isOld) {
-      Object.assign(response.message, { apiRevision: 4 });
     }
     return response;
   });
   assert.equal(await double.enqueueAndWait(client, 3), 6);
-  assert.deepEqual(methods, ["CreateJob", "CreateJob", "WaitJob"]);
-  assert.ok(creates[0]!.wait);
-  assert.deepEqual({ ...creates[1], wait: undefined }, { ...creates[0], wait: undefined });
-  assert.equal(creates[1]!.wait, undefined);
+  assert.deepEqual(creates, [creates[0], creates[0]]);
 });
 
 test("an aborted wait has the id with which it can continue", async (t) => {

@@ -1,17 +1,17 @@
 // Exchanges, against a server with a backlog that fails as each test says.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { ConnectError, createRouterTransport } from "@connectrpc/connect";
+import { ConnectError } from "@connectrpc/connect";
 import { Carillon, Code, durationFromMs, Worker } from "@carillon-scheduler/client";
 import { ExchangeService, WorkerService, type ClaimRequest, type CompleteItem } from "@carillon-scheduler/client/v1";
 import { useVirtualClock } from "./clock.js";
-import { eventually } from "./server.js";
+import { eventually, nodeWith } from "./server.js";
 
 const jobs = 50;
 const concurrency = 10;
 
 /** Runs a worker until all jobs are complete, checks that each ran once, and returns the numbers of calls. */
-async function drain(t: TestContext, fault?: "old server" | "refused" | "lost response" | "failed claim") {
+async function drain(t: TestContext, fault?: "not suggested" | "refused" | "lost response" | "failed claim") {
   useVirtualClock(t);
   const ready = Array.from({ length: jobs }, (_, i) => ({ executionId: `e${i}`, leaseToken: "t", leaseLength: durationFromMs(60_000) }));
   const granted = new Map<string, typeof ready>();
@@ -20,10 +20,10 @@ async function drain(t: TestContext, fault?: "old server" | "refused" | "lost re
   const grant = ({ claimId, firstTry, maxExecutions }: ClaimRequest) => {
     const leases = (!firstTry && granted.get(claimId)) || ready.splice(0, maxExecutions);
     granted.set(claimId, leases);
-    return { leases, suggestExchange: fault !== "old server" && leases.length === maxExecutions };
+    return { leases, suggestExchange: fault !== "not suggested" && leases.length === maxExecutions };
   };
   const accept = (items: CompleteItem[]) => items.map(({ executionId }) => (completed.add(executionId), {}));
-  const transport = createRouterTransport(({ service }) => {
+  const transport = nodeWith(({ service }) => {
     service(WorkerService, {
       async claim(request, { signal }) {
         if (ready.length === 0 && request.firstTry) {
@@ -70,7 +70,7 @@ test("a busy worker makes one call per batch", async (t) => {
   assert.deepEqual(await drain(t), { exchanges: 5, completes: 0 });
 });
 
-for (const [fault, exchanges] of [["old server", 0], ["refused", 1], ["lost response", 1], ["failed claim", 5]] as const) {
+for (const [fault, exchanges] of [["not suggested", 0], ["refused", 1], ["lost response", 1], ["failed claim", 5]] as const) {
   test(`a worker falls back to separate calls: ${fault}`, async (t) => {
     assert.equal((await drain(t, fault)).exchanges, exchanges);
   });

@@ -1,13 +1,15 @@
-// What the client takes from the proto files: safe retries, and the fields that an older server would ignore.
+// Which calls the client repeats, and to which servers it sends them.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError, type Transport } from "@connectrpc/connect";
-import { Carillon, Code } from "@carillon-scheduler/client";
-import { CronDialect, DeadReason } from "@carillon-scheduler/client/v1";
+import { Carillon, Code, Worker } from "@carillon-scheduler/client";
 import { useVirtualClock } from "./clock.js";
+import { quiet } from "./server.js";
 
-/** Nodes in memory with the given revisions, as a browser sees them: without headers. A node with revision 0 is down. */
+const down = -1;
+
+/** Nodes in memory with the given API revisions. */
 function cluster(t: TestContext, revisions: number[]) {
   useVirtualClock(t);
   const seen = { nodes: [] as number[], request: {} as object, probes: 0, loseResponses: 0 };
@@ -15,18 +17,19 @@ function cluster(t: TestContext, revisions: number[]) {
     stream: () => assert.fail("the API has no streams"),
     async unary(method, _signal, _timeoutMs, _header, request) {
       const revision = await Promise.resolve(revisions[node]!);
-      if (revision === 0 || (revision === 1 && method.name === "WhoAmI")) {
-        throw new ConnectError("no", revision === 0 ? Code.Unavailable : Code.Unimplemented);
+      if (revision === down) {
+        throw new ConnectError("no", Code.Unavailable);
       }
       seen.probes += Number(method.name === "GetClock");
-      if (!["GetClock", "WhoAmI", "Check"].includes(method.name)) {
+      if (!["GetClock", "Check"].includes(method.name)) {
         seen.nodes.push(node);
         seen.request = request;
         if (seen.loseResponses-- > 0) {
           throw new ConnectError("lost", Code.Unavailable);
         }
       }
-      const message = create(method.output, { apiRevision: revision > 2 ? revision : 0 } as never);
+      await sleep(method.name === "Claim" ? 100 : 0);
+      const message = create(method.output, { apiRevision: revision } as never);
       return { stream: false, service: method.parent, method, header: new Headers(), trailer: new Headers(), message };
     },
   });
@@ -36,14 +39,10 @@ function cluster(t: TestContext, revisions: number[]) {
 }
 
 const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
-const tooOld = (field: string, have = 1) => ({
-  code: Code.FailedPrecondition,
-  notApplied: true,
-  message: `the server is too old to support ${field} (it has API revision ${have}, and this needs ${have + 1}); upgrade the server first`,
-});
+const tooOld = { code: Code.FailedPrecondition, notApplied: true, message: /the server is older than 0.6.0, and must be upgraded first/ };
 
 test("a call whose response is lost is retried only if the protos say that this is safe", async (t) => {
-  const { c, seen } = cluster(t, [3]);
+  const { c, seen } = cluster(t, [6]);
   for (const [tries, call] of [
     [2, () => c.backlog.groupDeadLetters({})],
     [2, () => c.repairs.applyRepair({})],
@@ -67,48 +66,64 @@ test("a call whose response is lost is retried only if the protos say that this 
 });
 
 test("the id of a backfill to cancel is not made up", async (t) => {
-  const { c, seen } = cluster(t, [3]);
+  const { c, seen } = cluster(t, [6]);
   await c.jobs.cancelBackfill({ id: "job" });
   assert.equal((seen.request as { backfillId: string }).backfillId, "");
 });
 
-test("what the server would ignore is refused by name, and hints are sent", async (t) => {
-  const { c, seen } = cluster(t, [1]);
-  const cron = (dialect: CronDialect) => c.schedules.previewSchedule({ schedule: { when: { case: "cron", value: { dialect } } } });
-  await cron(CronDialect.STANDARD);
-  await c.workers.claim({ maxBytes: 1 });
-  await c.jobs.getJob({ maxStaleness: {} });
-  await c.jobs.updateJob({ job: { strictOverlap: false }, updateMask: { paths: ["retry", "labels.a"] } });
-  assert.equal(seen.probes, 0);
-  for (const [field, call] of Object.entries({
-    label: () => c.executions.listExecutions({ label: ["team"] }),
-    "dead_reason = DEAD_REASON_RESTORED": () => c.executions.listExecutions({ deadReason: DeadReason.RESTORED }),
-    "schedule.cron.dialect = CRON_DIALECT_QUARTZ": () => cron(CronDialect.QUARTZ),
-    "items[1].job.payload_text": () => c.jobs.batchCreateJobs({ items: [{}, { job: { payloadText: "" } }] }),
-    "retry.maxElapsed in update_mask": () => c.jobs.updateJob({ updateMask: { paths: ["retry.maxElapsed"] } }),
-    max_staleness: () => c.jobs.getJob({ stale: true, maxStaleness: {} }),
-  })) {
-    await assert.rejects(call, tooOld(field));
-  }
+test("a server before 0.6.0 gets only the calls of ClusterService, until it is upgraded", async (t) => {
+  const revisions = [5];
+  const { c, seen } = cluster(t, revisions);
+  await assert.rejects(c.jobs.createJob({ job: {} }), tooOld);
+  await assert.rejects(c.jobs.getJob({}), tooOld);
+  assert.deepEqual([seen.probes, seen.nodes], [1, []]);
+  await c.cluster.getCluster({});
+
+  revisions[0] = 6;
+  await sleep(1100);
+  await c.jobs.getJob({});
+  assert.deepEqual(seen.nodes, [0, 0]);
+});
+
+test("an address is checked once, and again after it was unavailable", async (t) => {
+  const revisions = [7];
+  const { c, seen } = cluster(t, revisions);
+  await Promise.all([c.jobs.getJob({}), c.jobs.getJob({})]);
+  await sleep(120_000);
+  await c.jobs.getJob({});
+  assert.equal(seen.probes, 1);
+
+  revisions[0] = 5;
+  seen.loseResponses = 1;
+  await assert.rejects(c.jobs.createJob({ job: {} }), { ...tooOld, notApplied: false });
   assert.equal(seen.nodes.length, 4);
 });
 
-test("a request goes only to nodes that understand it", async (t) => {
-  const revisions = [2, 1];
+test("a request goes to another address if the first is too old", async (t) => {
+  const { c, seen } = cluster(t, [5, down, 0, 6]);
+  await c.jobs.getJob({});
+  assert.deepEqual(seen.nodes, [3]);
+});
+
+test("a worker says that its server is too old, and works after the upgrade", async (t) => {
+  const revisions = [down];
   const { c, seen } = cluster(t, revisions);
-  const list = () => c.executions.listExecutions({ label: ["team"] });
-  const put = () => c.access.putBinding({ binding: { jwt: {} } });
-  await Promise.all([list(), list()]);
-  assert.equal(seen.probes, 1);
-  await assert.rejects(put, tooOld("binding.jwt", 2));
+  const warnings: string[] = [];
+  const logger = { ...quiet, warn: (_: string, { error }: { error: Error }) => warnings.push(error.message) };
+  const worker = new Worker(c, { queues: ["q"], logger }, () => {});
+  const stop = new AbortController();
+  const running = worker.run(stop.signal);
+  await sleep(5000);
+  revisions[0] = 5;
+  await sleep(60_000);
+  assert.match(worker.healthProblem()!, tooOld.message);
+  assert.equal(warnings.filter((warning) => tooOld.message.test(warning)).length, 1);
+  assert.deepEqual(seen.nodes, []);
 
-  revisions[1] = 3;
-  await sleep(1100);
-  await put();
-
-  revisions[1] = 1;
-  revisions[0] = 0;
-  await sleep(61_000);
-  await assert.rejects(list, tooOld("label"));
-  assert.deepEqual(seen.nodes, [0, 0, 1]);
+  revisions[0] = 6;
+  await sleep(5000);
+  assert.equal(worker.healthProblem(), undefined);
+  assert.notDeepEqual(seen.nodes, []);
+  stop.abort();
+  await running;
 });

@@ -6,7 +6,7 @@ import { ConnectError, type Transport } from "@connectrpc/connect";
 import { Carillon, CarillonError, Code, durationFromMs, UnauthenticatedError, Worker } from "@carillon-scheduler/client";
 import { HeartbeatStatus, RetryHintSchema } from "@carillon-scheduler/client/v1";
 import { useVirtualClock } from "./clock.js";
-import { eventually } from "./server.js";
+import { currentRevision, eventually } from "./server.js";
 
 /** Returns the response to a method, and may set its headers. */
 type Node = (method: string, header: Headers) => object | Promise<object>;
@@ -25,8 +25,8 @@ const failingItems: Node = (method) => {
   }
   return isProbe(method) ? {} : silent();
 };
-/** An isolated node of a release without the header. Its health check reports NOT_SERVING. */
-const oldIsolated: Node = (method, header) => (method === "Check" ? { value: 2 } : failingItems(method, header));
+/** A node whose health check reports NOT_SERVING. */
+const degraded: Node = (method, header) => (method === "Check" ? { value: 2 } : failingItems(method, header));
 
 function cluster(t: TestContext, first: Node, others: Node, spread = true): Carillon {
   useVirtualClock(t);
@@ -38,7 +38,8 @@ function cluster(t: TestContext, first: Node, others: Node, spread = true): Cari
         signal?.addEventListener("abort", () => reject(new ConnectError("aborted", Code.Canceled)));
         setTimeout(() => reject(new ConnectError("timeout", Code.DeadlineExceeded)), timeoutMs);
       });
-      const message = create(method.output, (await Promise.race([node(method.name, header), ended])) as never);
+      const response = (await Promise.race([node(method.name, header), ended])) as object;
+      const message = create(method.output, { ...currentRevision, ...response } as never);
       return { stream: false, service: method.parent, method, header, trailer: new Headers(), message };
     },
   });
@@ -47,7 +48,7 @@ function cluster(t: TestContext, first: Node, others: Node, spread = true): Cari
   return carillon;
 }
 
-for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated, failingItems })) {
+for (const [name, fault] of Object.entries<Node>({ silent, isolated, degraded, failingItems })) {
   for (const takesMs of [1000, 20_000]) {
     test(`a worker that is busy for ${takesMs} ms leaves a node that cannot serve: ${name}`, async (t) => {
       const leases = [{ executionId: "e", leaseToken: "t", leaseLength: durationFromMs(9000) }];
@@ -60,7 +61,8 @@ for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated
         }
         return { results: [{ status: HeartbeatStatus.OK }] };
       };
-      const first: Node = (method, header) => (leases.length > 0 && !isProbe(method) ? { leases: leases.splice(0) } : fault(method, header));
+      const first: Node = (method, header) =>
+        leases.length === 0 ? fault(method, header) : isProbe(method) ? {} : { leases: leases.splice(0) };
       const carillon = cluster(t, first, healthy);
       const stop = new AbortController();
       const config = { queues: ["q"], concurrency: 1, logger: { info() {}, warn() {}, error() {} } };
@@ -70,7 +72,7 @@ for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated
   }
 }
 
-for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated })) {
+for (const [name, fault] of Object.entries<Node>({ silent, isolated, degraded })) {
   test(`a long poll moves to another node within three seconds: ${name}`, async (t) => {
     const cutAt = 2000;
     const first: Node = (method, header) => (performance.now() >= cutAt ? fault(method, header) : isProbe(method) ? {} : silent());
@@ -128,7 +130,7 @@ test("an isolated leader is not followed, and searches become rare", async (t) =
     await carillon.jobs.getJob({});
     await sleep(500);
   }
-  assert.equal(first.filter(isProbe).length, 5);
+  assert.equal(first.filter((method) => method === "Check").length, 5);
 });
 
 test("searches become rare behind a proxy that refuses health checks", async (t) => {
@@ -176,7 +178,7 @@ test("closing a client ends its search for a node", async (t) => {
 });
 
 const homeless = sharing("b", []);
-for (const [name, fault] of Object.entries<Node>({ silent, isolated, oldIsolated, homeless })) {
+for (const [name, fault] of Object.entries<Node>({ silent, isolated, degraded, homeless })) {
   test(`only a worker goes to its home, and it leaves within three seconds: ${name}`, async (t) => {
     const first: string[] = [];
     const second: string[] = [];
@@ -231,7 +233,11 @@ for (const ambiguous of [true, false]) {
       const fail = (hint: boolean) =>
         Promise.reject(new ConnectError("no leader", Code.Unavailable, {}, hint ? [{ desc: RetryHintSchema, value: { retryAfter } }] : []));
       const results = [{ result: { case: "error", value: { code: "unavailable", retryAfter } } }];
-      const carillon = cluster(t, () => fail(!ambiguous), () => (of === "call" ? fail(true) : { results }));
+      const carillon = cluster(
+        t,
+        (method) => (isProbe(method) ? {} : fail(!ambiguous)),
+        (method) => (isProbe(method) ? {} : of === "call" ? fail(true) : { results }),
+      );
       const failed = await carillon.jobs.batchCreateJobs({ items: [{}] }).then(
         ({ results: [item] }) => (item?.result.case === "error" ? CarillonError.fromItem(item.result.value) : assert.fail("no error")),
         (thrown) => CarillonError.from(thrown),

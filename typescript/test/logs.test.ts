@@ -1,9 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setTimeout } from "node:timers/promises";
-import { createRouterTransport } from "@connectrpc/connect";
-import { Carillon, durationFromMs, Worker, type Handler } from "@carillon-scheduler/client";
-import { ClusterService, LogLevel, Outcome, WorkerService, type LogLine } from "@carillon-scheduler/client/v1";
+import { durationFromMs, type Handler } from "@carillon-scheduler/client";
+import { LogLevel, Outcome, type LogLine } from "@carillon-scheduler/client/v1";
 import { eventually, quiet, startServer } from "./server.js";
 
 const server = await startServer();
@@ -87,23 +85,4 @@ test("lines after a timeout are stored, and the attempt stays timed out", async 
 test("nothing is stored without captureLogs", async () => {
   const { execution } = await run("off", {}, ({ log }) => log.error("secret"), (_, finished) => finished);
   assert.equal(execution.hasLogs, false);
-});
-
-test("a worker that captures logs warns if the server is too old to store them", async () => {
-  for (const [apiRevision, captureLogs, warns] of [[0, true, true], [3, true, false], [0, false, false]] as const) {
-    const stop = new AbortController();
-    let claims = 0;
-    const claim = async () => {
-      await setTimeout(5);
-      if (++claims === 10) stop.abort();
-      return {};
-    };
-    const transport = createRouterTransport((router) =>
-      router.service(ClusterService, { getClock: () => ({ apiRevision }) }).service(WorkerService, { claim }),
-    );
-    const warnings: unknown[] = [];
-    const logger = { ...quiet, warn: (message: unknown) => warnings.push(message) };
-    await new Worker(new Carillon([transport]), { queues: ["q"], captureLogs, logger }, () => {}).run(stop.signal);
-    assert.deepEqual(warnings, warns ? ["the server is too old to store logs; upgrade it"] : []);
-  }
 });

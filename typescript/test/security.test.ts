@@ -121,7 +121,7 @@ for (const protocol of ["connect", "grpc", "grpc-web"] as const) {
     await assert.rejects(create({}), UnauthenticatedError);
     await assert.rejects(create({ token: "wrong" }), UnauthenticatedError);
     await assert.rejects(create({ token }), PermissionDeniedError);
-    assert.deepEqual(seen, [null, null, null], "one request each, and the interceptor sees no token");
+    assert.deepEqual(seen, [null, null, null, null], "one check of the version each, one create, and the interceptor sees no token");
   });
 }
 
@@ -148,6 +148,7 @@ test("a server that cannot be verified is not called", async (t) => {
 
 test("the token function is called for each request", async () => {
   const tokens = [await createToken("first", Role.VIEWER, "*"), await createToken("second", Role.VIEWER, "*")];
+  tokens.unshift(adminToken); // for the check of the server's version
   const client = connect({ token: () => tokens.shift() ?? "" });
   assert.equal((await client.access.whoAmI({})).identity, "token:first");
   assert.equal((await client.access.whoAmI({})).identity, "token:second");

@@ -3,7 +3,9 @@ import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { resolve } from "node:path";
 import { after } from "node:test";
+import { createRouterTransport, type ConnectRouter, type Transport } from "@connectrpc/connect";
 import * as testing from "@carillon-scheduler/client/testing";
+import { ClusterService } from "@carillon-scheduler/client/v1";
 
 export const binary = (process.env.CARILLON_BINARY ||= resolve("../carillon"));
 
@@ -19,6 +21,14 @@ export async function startVirtualServer(options: testing.ServerOptions = {}): P
   const server = await testing.startServer({ workerTimeoutMs: 120_000, ...options });
   after(() => server.stop());
   return server;
+}
+
+/** The response to GetClock that lets a client use a node. */
+export const currentRevision = { apiRevision: 6 };
+
+/** Returns a node in memory that has the given routes. */
+export function nodeWith(routes: (router: ConnectRouter) => void): Transport {
+  return createRouterTransport((router) => routes(router.service(ClusterService, { getClock: () => currentRevision })));
 }
 
 export async function freePort(): Promise<number> {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConnectError, createRouterTransport, type Interceptor } from "@connectrpc/connect";
+import { ConnectError, type Interceptor } from "@connectrpc/connect";
 import * as node from "@carillon-scheduler/client/node";
 import * as web from "@carillon-scheduler/client/web";
 import {
@@ -22,7 +22,7 @@ import {
   type WorkerConfig,
 } from "@carillon-scheduler/client";
 import { ExecutionState, Outcome, WorkerService, type Execution as Seen } from "@carillon-scheduler/client/v1";
-import { eventually, quiet, startServer, startVirtualServer } from "./server.js";
+import { eventually, nodeWith, quiet, startServer, startVirtualServer } from "./server.js";
 
 // Short leases are tested on a virtual clock, where a busy machine cannot make them expire.
 const [server, virtualServer] = await Promise.all([startServer(), startVirtualServer()]);
@@ -340,7 +340,7 @@ test("a claim says that it is a first try only when its id is new", async () => 
   const stop = new AbortController();
   const ids: string[] = [];
   const firstTries: boolean[] = [];
-  const transport = createRouterTransport(({ service }) => {
+  const transport = nodeWith(({ service }) => {
     service(WorkerService, {
       claim: ({ claimId, firstTry }) => {
         ids.push(claimId);

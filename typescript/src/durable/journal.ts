@@ -2,7 +2,6 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { NonRetryable } from "../attempt-errors.js";
 import type { Delivery } from "../delivery.js";
-import { NeedsNewerServer } from "../errors.js";
 import type { JobSpecSchema } from "../gen/carillon/v1/job_pb.js";
 import { JournalKind, JournalState, type JournalEntry } from "../gen/carillon/v1/journal_service_pb.js";
 import { causesAndMembers, errorText } from "../outcome.js";
@@ -21,8 +20,6 @@ import type { DurableRuntime, JournalStore, NewEntry } from "./store.js";
 import { Cancelled, ChildFailed, type Child, type ChildOutcome, type RunPolicy, type SignalWaitOptions } from "./types.js";
 
 const maxNameBytes = 128;
-/** The state machine level from which the server reports the order of outcomes and the room in a journal. */
-const minLevel = 5;
 
 type Decode<T = unknown> = (bytes: Uint8Array, wasRead: boolean) => T;
 
@@ -53,16 +50,6 @@ export class Journal {
     this.#replay = new Replay(delivery, this.calls, this.#entries);
     this.#sequencer = new Sequencer(delivery, this.calls, this.#entries, this.#replay, store);
     this.#functions = new Functions(delivery, this.calls, this.#entries, store);
-  }
-
-  /** Makes a durable call. */
-  begin<T>(body: () => Promise<T>): Promise<T> {
-    return this.calls.begin(() => {
-      if (this.#delivery.lease.level < minLevel) {
-        throw this.calls.halt(new NeedsNewerServer("durable steps need a newer server; upgrade every node to 0.5.0 or later"));
-      }
-      return body();
-    });
   }
 
   async run(step: string, fn: StepFunction, policy: RunPolicy | undefined): Promise<unknown> {
@@ -99,7 +86,7 @@ export class Journal {
       return this.#record(name, { case: "child", value });
     };
     await this.#receive(name, { kind: "start", names: () => [name], work });
-    const result = () => this.begin(async () => (await this.outcomes([child], "child"))[0]!.result());
+    const result = () => this.calls.begin(async () => (await this.outcomes([child], "child"))[0]!.result());
     const child: Child = { name, jobId: this.#entries.get(name)!.childJobId, result };
     this.#children.set(child, decode);
     return child;

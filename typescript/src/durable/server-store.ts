@@ -1,7 +1,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Interrupted, NonRetryable } from "../attempt-errors.js";
 import type { Beats } from "../beats.js";
-import { CarillonError, Code, mayRepeat } from "../errors.js";
+import { CarillonError, Code, mayRepeat, NeedsNewerServer } from "../errors.js";
 import type { ExecutionDelivery } from "../execution.js";
 import { RecordJournalItemSchema, type RecordJournalItem } from "../gen/carillon/v1/journal_service_pb.js";
 import { backoff, durationFromMs, onAbort, sleep } from "../time.js";
@@ -15,6 +15,8 @@ const interruptedRetryMs = 10_000;
 const lingerMarginMs = 1000;
 /** The pause after a poll that has returned early without news. */
 const emptyPollMs = 50;
+/** The state machine level from which the server stores the copy of a caught error. */
+const errorCopyLevel = 6;
 
 /** What the stores of one run of a worker share. */
 export interface StoreContext {
@@ -54,6 +56,9 @@ export class ServerStore implements JournalStore {
   }
 
   async record(name: string, entry: NewEntry): Promise<Snapshot> {
+    if (entry.case === "failure" && entry.value.details?.length && this.e.lease.level < errorCopyLevel) {
+      throw new NeedsNewerServer(`to catch the error of the durable step "${name}", finish the upgrade of all nodes to version 0.6.0`);
+    }
     const hadRoom = entry.case === "run" || entry.case === "failure";
     const withKeyScope = entry.case === "child";
     const action = entry.case === "interruption" ? "record the calls that the cancellation interrupts" : `record durable step "${name}"`;
@@ -143,7 +148,7 @@ export class ServerStore implements JournalStore {
 
   readonly #throwIfInterrupted = (error: CarillonError): never => {
     this.e.control.signal.throwIfAborted();
-    throw error.code === Code.FailedPrecondition ? new Interrupted("lost") : error;
+    throw error.code === Code.FailedPrecondition && error.answered ? new Interrupted("lost") : error;
   };
 
   async #retry<T>(action: string, call: () => Promise<T>): Promise<T> {

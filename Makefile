@@ -284,8 +284,8 @@ fmt-ts: typescript/node_modules ## Format the TypeScript files, except for the o
 	$(call sources,'*.ts') | $(PRETTIER) --write --log-level warn
 
 gen: ## Generate Go code and the OpenAPI document from the proto files
-	$(TOOL) buf generate --template buf.gen.yaml --path proto/carillon/v1 --path proto/carillon/cluster
-	$(TOOL) buf generate --template buf.gen.storage.yaml --path proto/carillon/storage
+	rm -f proto/carillon/v1/*_vtproto.pb.go proto/carillon/*/v1/*_vtproto.pb.go
+	$(TOOL) buf generate
 	$(TOOL) buf generate --template buf.gen.openapi.yaml
 
 check-gen: gen ## Check that the generated code is up to date

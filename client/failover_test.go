@@ -177,7 +177,7 @@ func TestTheStatusComesFromTheMajorityIfThereIsOne(t *testing.T) {
 				w.Header().Set("Content-Type", "application/proto")
 				w.Header().Set("Carillon-Isolated", strconv.FormatBool(strings.Contains(isolatedHosts, req.URL.Host)))
 				status := &carillonv1.GetClusterResponse{Nodes: []*carillonv1.Node{{Name: req.URL.Host}}}
-				checked(w.Write(checked(status.MarshalVT())))
+				checked(w.Write(checked(proto.Marshal(status))))
 				return w.Result(), nil
 			})))
 			if got := checked(c.GetCluster(t.Context(), &carillonv1.GetClusterRequest{})).GetNodes()[0].GetName(); got != want {

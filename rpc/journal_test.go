@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
@@ -137,8 +138,8 @@ func TestResponsesWithLargeJournalValuesStayWithinTheLimitOfGRPC(t *testing.T) {
 	for _, e := range slices.Concat(first.Entries, last.Entries) {
 		names = append(names, e.Name)
 	}
-	if first.SizeVT() > limit || last.NextPageToken != "" || !slices.Equal(names, numberedTexts("%d", n)) {
-		t.Errorf("the first page has %d bytes, and both have %q", first.SizeVT(), names)
+	if proto.Size(first) > limit || last.NextPageToken != "" || !slices.Equal(names, numberedTexts("%d", n)) {
+		t.Errorf("the first page has %d bytes, and both have %q", proto.Size(first), names)
 	}
 	page := must(s.GetJournal(t.Context(), &carillonv1.GetJournalRequest{Id: lease.ExecutionId, PageSize: 2}))
 	if len(page.Entries) != 2 || page.TotalEntries != n || page.NextPageToken == "" {

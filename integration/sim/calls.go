@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/node/route"
 	"github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1/clusterv1connect"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
@@ -79,16 +81,15 @@ func (cl *nodeClient) Release(ctx context.Context, req *clusterv1.ReleaseRequest
 // message is a pointer to a protobuf message.
 type message[T any] interface {
 	*T
-	MarshalVT() ([]byte, error)
-	UnmarshalVT([]byte) error
+	proto.Message
 }
 
 // reencode returns msg as another node would decode it.
 func reencode[T any, Ptr message[T]](c *cluster, msg *T) *T {
 	decoded := new(T)
-	b, err := Ptr(msg).MarshalVT()
+	b, err := codec.Append(nil, Ptr(msg))
 	if err == nil {
-		err = Ptr(decoded).UnmarshalVT(b)
+		err = codec.Unmarshal(b, Ptr(decoded))
 	}
 	if err != nil {
 		c.fail("encode %T: %w", msg, err)

@@ -21,6 +21,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
 const (
@@ -164,13 +165,13 @@ func (h *History) save(ctx context.Context, shard uint32) error {
 			return err
 		}
 		r := &clusterv1.VerificationRecord{}
-		if stored.Revision == 0 || r.UnmarshalVT(stored.Value) != nil {
+		if stored.Revision == 0 || codec.Unmarshal(stored.Value, r) != nil {
 			r = &clusterv1.VerificationRecord{CreatedMs: time.Now().UnixMilli()}
 		}
 		for _, o := range outcomes {
 			o.apply(r)
 		}
-		if stored.Value, err = r.MarshalVT(); err != nil {
+		if stored.Value, err = codec.Append(nil, r); err != nil {
 			return err
 		}
 		switch _, err = h.cfg.Records.PutRecord(ctx, stored); {
@@ -212,7 +213,7 @@ func (h *History) refresh(ctx context.Context) error {
 	stored := records{}
 	for _, one := range list {
 		shard, err := strconv.ParseUint(strings.TrimPrefix(one.Key, control.VerificationRecords), 10, 32)
-		if r := (&clusterv1.VerificationRecord{}); err == nil && r.UnmarshalVT(one.Value) == nil {
+		if r := (&clusterv1.VerificationRecord{}); err == nil && codec.Unmarshal(one.Value, r) == nil {
 			stored[uint32(shard)] = r
 		}
 	}

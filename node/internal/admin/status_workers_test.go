@@ -6,6 +6,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
 func TestAPeerWithoutAListDiffersFromOneWithoutWorkers(t *testing.T) {
@@ -18,11 +19,11 @@ func TestAPeerWithoutAListDiffersFromOneWithoutWorkers(t *testing.T) {
 		if !want.Missing {
 			sent.Workers = workersMessage(want)
 		}
-		wire, err := sent.MarshalVT()
+		wire, err := codec.Append(nil, sent)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := received.UnmarshalVT(wire); err != nil {
+		if err := codec.Unmarshal(wire, received); err != nil {
 			t.Fatal(err)
 		}
 		if got := workerReport(received); !reflect.DeepEqual(got, want) {

@@ -19,6 +19,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/store"
 )
 
@@ -75,7 +76,7 @@ func New(cfg Config) *Controller {
 	cfg.Gossip.Publish(cluster.Topic{Kind: cluster.KindQuotas, Period: quotasEvery, State: c.usageState})
 	cfg.Gossip.Subscribe(cluster.KindQuotas, func(from string, payload []byte) error {
 		usage := &clusterv1.MeteredTenants{}
-		err := usage.UnmarshalVT(payload)
+		err := codec.Unmarshal(payload, usage)
 		if err == nil {
 			c.quotas.learn(from, usage, time.Now())
 		}

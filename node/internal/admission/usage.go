@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
 const (
@@ -144,7 +145,7 @@ func (c *Controller) usageState() (messages [][]byte, empty bool, err error) {
 	gone := goneSince(c.lastUsage, tenants)
 	c.lastUsage = tenants
 	for part := range slices.Chunk(append(gone, tenants...), maxTenantsPerMessage) {
-		payload, err := (&clusterv1.MeteredTenants{Tenants: part}).MarshalVT()
+		payload, err := codec.Append(nil, &clusterv1.MeteredTenants{Tenants: part})
 		if err != nil {
 			return nil, false, fmt.Errorf("encode the usage of tenants: %w", err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/carillon-scheduler/carillon/node/internal/gateway"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 )
 
 // Source implements backend.BackupSource.
@@ -57,7 +58,7 @@ func (s *Source) ShardPage(ctx context.Context, shard uint32, token string) (*ca
 	if err != nil {
 		return nil, err
 	}
-	next, err := page.Next.MarshalVT()
+	next, err := codec.Append(nil, page.Next)
 	return &carillonv1.ExportShardResponse{
 		Rows: page.Rows, RowCount: page.RowCount, NextPageToken: base64.RawURLEncoding.EncodeToString(next),
 		Snapshot: &carillonv1.ShardSnapshot{Index: page.Index, Time: timestamppb.New(time.UnixMilli(page.TimeMs)), Level: page.Level, Jobs: page.Jobs},
@@ -92,7 +93,7 @@ func (s *Source) firstPage(ctx context.Context, shardID uint32) (*clusterv1.Expo
 func (s *Source) nextPage(ctx context.Context, shard uint32, token string) (*clusterv1.ExportRowsResponse, error) {
 	req := &clusterv1.ExportRowsRequest{}
 	encoded, err := base64.RawURLEncoding.DecodeString(token)
-	if err != nil || req.UnmarshalVT(encoded) != nil || req.Shard != shard || req.Snapshot == "" {
+	if err != nil || codec.Unmarshal(encoded, req) != nil || req.Shard != shard || req.Snapshot == "" {
 		return nil, gateway.Refuse(fsm.InvalidArgument, "page_token", "is not the next_page_token of an export of shard %d", shard)
 	}
 	if req.Store == s.Snapshots.Local.Store {

@@ -6,8 +6,11 @@ import (
 	"net/http"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -98,8 +101,8 @@ func (in *intake) tier(size int64) capacity.Tier {
 
 // decoded replaces the estimate for a compressed message with its real size, if that is smaller.
 func (in *intake) decoded(message any) {
-	if m, ok := message.(interface{ SizeVT() int }); ok && in.compressed {
-		size := min(int64(m.SizeVT()), in.arrived*maxGzipRatio, in.maxBytes)
+	if m, ok := message.(proto.Message); ok && in.compressed {
+		size := min(int64(codec.Size(m)), in.arrived*maxGzipRatio, in.maxBytes)
 		in.budget.Resize(&in.charge, in.arrived+size, capacity.Ordinary)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/api/callspec"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
@@ -93,7 +94,7 @@ func (s *Server) paged(facts *callspec.Call, handle call.Handler) call.Handler {
 		for warnings := len(c.call.Warnings); ; c.call.Warnings = c.call.Warnings[:warnings] {
 			res, err := handle(ctx, proto.Clone(req)) // handlers may change their request
 			if err == nil {
-				size := sizeOf(res)
+				size := codec.Size(res)
 				if size > limits.MaxPageBytes && lowerPageSize(facts.PageSize, req, res) {
 					continue
 				}
@@ -119,9 +120,6 @@ func (s *Server) paged(facts *callspec.Call, handle call.Handler) call.Handler {
 	}
 }
 
-// sizeOf returns the size of a generated message in the binary encoding.
-func sizeOf(m proto.Message) int { return m.(interface{ SizeVT() int }).SizeVT() }
-
 // lowerPageSize sets the request's page size to the number of items of res that fit into a page. It returns false if the size cannot be
 // lowered, or if field is nil because the call has none.
 func lowerPageSize(field protoreflect.FieldDescriptor, req, res proto.Message) bool {
@@ -134,7 +132,7 @@ func lowerPageSize(field protoreflect.FieldDescriptor, req, res proto.Message) b
 	}
 	sizes := largestList(res)
 	n := len(sizes)
-	for excess := sizeOf(res) - limits.MaxPageBytes; excess > 0 && n > 1; n-- {
+	for excess := codec.Size(res) - limits.MaxPageBytes; excess > 0 && n > 1; n-- {
 		excess -= sizes[n-1]
 	}
 	n = min(n, current-1)
@@ -154,7 +152,7 @@ func largestList(res proto.Message) (largest []int) {
 		}
 		sizes, total := make([]int, value.List().Len()), 0
 		for i := range sizes {
-			sizes[i] = protowire.SizeTag(field.Number()) + protowire.SizeBytes(sizeOf(value.List().Get(i).Message().Interface()))
+			sizes[i] = protowire.SizeTag(field.Number()) + protowire.SizeBytes(codec.Size(value.List().Get(i).Message().Interface()))
 			total += sizes[i]
 		}
 		if total > most {

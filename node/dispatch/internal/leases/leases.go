@@ -76,14 +76,20 @@ func (ix *Index) DropShard(sh *Shard) {
 func ReadAll(rows fsm.Reader) (leases []*storagev1.Execution, err error) {
 	rows.Scan([]byte{fsm.KindLeased}, []byte{fsm.KindLeased + 1}, func(_, value []byte) bool {
 		var e storagev1.Execution
-		if err = e.UnmarshalVT(value); err != nil {
+		if err = e.UnmarshalVTUnsafe(value); err != nil {
 			return false
 		}
-		leases = append(leases, &storagev1.Execution{
+		t := e.Template
+		needed := &storagev1.Execution{
 			ClaimId: e.ClaimId, Fencing: e.Fencing, Tenant: e.Tenant, Kind: e.Kind,
-			Template: &storagev1.Template{Queue: e.Template.GetQueue(), FairnessKey: e.Template.GetFairnessKey(), Sequence: e.Template.GetSequence()},
-		})
-		return true
+			Template: &storagev1.Template{Queue: t.GetQueue(), FairnessKey: t.GetFairnessKey(), Sequence: t.GetSequence()},
+		}
+		// Encoding it again copies the strings, which would otherwise keep the whole row in memory while the lease lasts.
+		encoded, _ := needed.MarshalVT() // it has no field that can fail
+		lease := &storagev1.Execution{}
+		err = lease.UnmarshalVTUnsafe(encoded)
+		leases = append(leases, lease)
+		return err == nil
 	})
 	return leases, err
 }

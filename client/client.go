@@ -88,6 +88,8 @@ type Client struct {
 
 type options struct {
 	transport connecthttp.HTTPClient
+	// inProcess replaces the network if it is set.
+	inProcess connect.Transport
 	timeout   time.Duration
 	logger    *slog.Logger
 	merge     bool
@@ -112,6 +114,10 @@ type Option func(*options)
 // The default transport uses HTTP/2, or HTTP/1.1 where a reverse proxy requires it, and
 // follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 func WithTransport(t connecthttp.HTTPClient) Option { return func(o *options) { o.transport = t } }
+
+// InProcess sends calls to the node in whose process the client runs, and ignores the address and the options for transports and
+// tokens. It exists for the connectors of carillon serve, and may change in any release.
+func InProcess(t connect.Transport) Option { return func(o *options) { o.inProcess = t } }
 
 // WithTLS sets the TLS configuration for https addresses, such as the authorities to
 // trust and a client certificate, and makes https the default for addresses without a
@@ -188,13 +194,14 @@ func New(address string, opts ...Option) (*Client, error) {
 
 func (c *Client) connect(doer connecthttp.HTTPClient) {
 	// transport.EndpointDoer replaces this placeholder host on each try.
-	c.rpc = connect.NewClient(connecthttp.NewTransport(doer, "http://carillon",
+	overHTTP := connecthttp.NewTransport(doer, "http://carillon",
 		connecthttp.WithCodecs(codec.Proto{}),
 		// Payloads are small or opaque and the network is usually local, so gzip costs
 		// more than it saves.
 		connecthttp.WithCompressors(),
 		connecthttp.WithReadMaxBytes(maxResponseBytes),
-	))
+	)
+	c.rpc = connect.NewClient(cmp.Or(c.options.inProcess, overHTTP))
 	c.jobs = carillonv1connect.NewJobServiceClient(c.rpc)
 	c.workers = carillonv1connect.NewWorkerServiceClient(c.rpc)
 	c.exchanges = carillonv1connect.NewExchangeServiceClient(c.rpc)

@@ -19,7 +19,7 @@ import (
 
 // apiParts are what the node's HTTP server serves.
 type apiParts struct {
-	api         http.Handler
+	api         *rpc.Handler
 	metricsPage http.Handler
 	// authenticator identifies the console's users.
 	authenticator access.Authenticator
@@ -72,8 +72,13 @@ func (n *Node) newAPI(c *core, r routingParts, m maintenanceParts, a adminParts)
 	if err != nil {
 		return apiParts{}, err
 	}
+	c.addLoop("in-process calls", func(ctx context.Context) error {
+		<-ctx.Done()
+		handler.InProcess.Close()
+		return nil
+	})
 	if a.connectors != nil {
-		c.addLoop("connectors", func(ctx context.Context) error { return a.connectors.Run(ctx, handler) })
+		c.addLoop("connectors", func(ctx context.Context) error { return a.connectors.Run(ctx, handler.InProcess) })
 	}
 	return apiParts{api: handler, metricsPage: options.MetricsPage, authenticator: authenticator}, nil
 }

@@ -34,8 +34,8 @@ func (n *Node) serve(serving context.Context, s *services) {
 		note = "the clock is virtual: nothing falls due by itself"
 	}
 	site := console.New(console.Config{
-		API: s.api, Access: s.authenticator, ClusterID: n.dir.Ident().ClusterID, Version: Version, Logger: n.logger,
-		URL: n.cfg.Security.publicConsole(), SignIn: n.identity.signIn,
+		API: s.api.InProcess, Others: s.api, Access: s.authenticator, ClusterID: n.dir.Ident().ClusterID,
+		Version: Version, Logger: n.logger, URL: n.cfg.Security.publicConsole(), SignIn: n.identity.signIn,
 	})
 	n.web.Open(web.Routes(site, s.readiness.Reasons, s.readiness.AnyShardReasons, note))
 	n.work.Start("address", func(ctx context.Context) error { return n.announce(ctx, s) }) // last, because its readers call at once

@@ -10,15 +10,22 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/transport"
 )
 
+// Handler serves the public API over HTTP, and to callers inside the node.
+type Handler struct {
+	http.Handler
+	// InProcess must be closed before the parts that Options names.
+	InProcess *transport.InProcess
+}
+
 // NewHandler returns a handler for the whole public API: Connect, gRPC and gRPC-Web at their procedure paths, REST under
 // /v1/ with its OpenAPI document, and gRPC health and reflection. Any other path gets a 404 with a REST error body, so the caller
 // must route its own endpoints first. gRPC requires that the HTTP server accept HTTP/2 without TLS (h2c).
-func NewHandler(opts Options) (http.Handler, error) {
+func NewHandler(opts Options) (*Handler, error) {
 	parts, err := assemble(opts)
 	if err != nil {
 		return nil, err
 	}
-	return transport.AllowOrigins(opts.CORSOrigins, parts.server), nil
+	return &Handler{transport.AllowOrigins(opts.CORSOrigins, parts.server), transport.NewInProcess(parts.server)}, nil
 }
 
 // assembly holds the parts of a handler.

@@ -1,21 +1,19 @@
 package console
 
 import (
-	"bytes"
 	"context"
-	"io"
 	"net/http"
 	"sync"
 	"sync/atomic"
 
 	"connectrpc.com/connect/v2"
-	"connectrpc.com/connect/v2/connecthttp"
 
+	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/warning"
 	api "github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// clients call the API in process. The context of each call must come from a request, whose visitor it names.
+// clients call the API in process. Use them through call, which names the visitor.
 type clients struct {
 	Access     api.AccessServiceClient
 	Activity   api.ActivityServiceClient
@@ -33,9 +31,8 @@ type clients struct {
 	Tenants    api.TenantServiceClient
 }
 
-func newClients(handler http.Handler) *clients {
-	c := connect.NewClient(connecthttp.NewTransport(inProcess{handler}, "http://localhost",
-		connecthttp.WithCompressors(), connecthttp.WithReadMaxBytes(0)))
+func newClients(transport connect.Transport) *clients {
+	c := connect.NewClient(transport)
 	return &clients{
 		Access:     api.NewAccessServiceClient(c),
 		Activity:   api.NewActivityServiceClient(c),
@@ -61,14 +58,10 @@ func call[Req, Res any](r *request, method func(context.Context, *Req) (*Res, er
 
 // callWith is call with a value for the header that asks for redaction, unless that is empty.
 func callWith[Req, Res any](r *request, redact string, method func(context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
-	ctx, info := connect.NewClientContext(r.ctx)
-	if redact != "" {
-		info.RequestHeader().Set("Carillon-Redact", redact)
-	}
-	res, err := method(ctx, req)
-	if connect.CodeOf(err) == connect.CodeUnavailable && info.ResponseHeader().Has("Carillon-Isolated") {
+	res, isIsolated, err := callAs(r.ctx, r.caller, redact, method, req)
+	if isIsolated && connect.CodeOf(err) == connect.CodeUnavailable {
 		if retry, ok := r.staleRetry(req); ok {
-			return method(ctx, retry.(*Req))
+			res, _, err = callAs(r.ctx, r.caller, redact, method, retry.(*Req))
 		}
 	}
 	return res, err
@@ -99,12 +92,6 @@ type caller struct {
 	warnings []string
 }
 
-type callerKey struct{}
-
-func (c *caller) bind(ctx context.Context) context.Context {
-	return context.WithValue(ctx, callerKey{}, c)
-}
-
 // takeWarnings returns the warnings of the calls so far, and forgets them.
 func (c *caller) takeWarnings() []string {
 	c.mu.Lock()
@@ -114,50 +101,32 @@ func (c *caller) takeWarnings() []string {
 	return warnings
 }
 
-// inProcess is an HTTP client that runs a handler directly. To the handler, each call appears to come from the visitor, so
-// authentication, rate limits and the audit log treat it like any other.
-type inProcess struct{ handler http.Handler }
-
-func (t inProcess) Do(out *http.Request) (*http.Response, error) {
-	c := out.Context().Value(callerKey{}).(*caller)
-	in := out.Clone(out.Context())
-	in.RemoteAddr, in.TLS = c.origin.RemoteAddr, c.origin.TLS
-	in.Header["Authorization"] = c.authorization
+// callAs makes one call that appears to come from the visitor, so that authentication, rate limits and the audit log treat it like
+// any other.
+func callAs[Req, Res any](
+	ctx context.Context, c *caller, redact string, method func(context.Context, *Req) (*Res, error), req *Req,
+) (res *Res, isIsolated bool, err error) {
+	ctx, info := connect.NewClientContext(access.WithOrigin(ctx, access.Origin{Address: c.origin.RemoteAddr, TLS: c.origin.TLS}))
+	header := info.RequestHeader()
+	header.SetValues("Authorization", c.authorization)
 	for _, name := range []string{"X-Forwarded-For", "Traceparent", "Tracestate"} {
-		in.Header[name] = c.origin.Header[name]
+		header.SetValues(name, c.origin.Header[name])
 	}
 	if c.withholdsAudited {
-		in.Header.Set("Carillon-Redact", redactAudited)
+		redact = redactAudited
 	}
-	if in.Body == nil {
-		in.Body = http.NoBody
+	if redact != "" {
+		header.Set("Carillon-Redact", redact)
 	}
-	defer in.Body.Close()
-
-	res := &response{header: http.Header{}, status: http.StatusOK}
-	t.handler.ServeHTTP(res, in)
+	res, err = method(ctx, req)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, w := range warning.Read(res.header) {
+	for _, w := range warning.Read(info.ResponseHeader()) {
 		c.warnings = append(c.warnings, w.Message)
 		if w.Code == warning.PayloadWithheld {
 			c.isUnaudited.Store(true)
 		}
 	}
-	return &http.Response{
-		StatusCode: res.status, Header: res.header, Body: io.NopCloser(&res.body), ContentLength: int64(res.body.Len()),
-		ProtoMajor: 1, ProtoMinor: 1, Request: out,
-	}, nil
+	return res, info.ResponseHeader().Has("Carillon-Isolated"), err
 }
-
-// response is an http.ResponseWriter that keeps the response in memory.
-type response struct {
-	header http.Header
-	status int
-	body   bytes.Buffer
-}
-
-func (r *response) Header() http.Header         { return r.header }
-func (r *response) WriteHeader(status int)      { r.status = status }
-func (r *response) Write(p []byte) (int, error) { return r.body.Write(p) }

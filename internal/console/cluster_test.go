@@ -52,7 +52,7 @@ func clusterPageFor(t *testing.T, res *v1.GetClusterResponse) string {
 		}
 	})
 	w := httptest.NewRecorder()
-	New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: api}).
+	New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: handlerAPI(api)}).
 		ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+"cluster", nil))
 	if w.Code != http.StatusOK {
 		t.Fatalf("status %d: %s", w.Code, w.Body)

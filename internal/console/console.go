@@ -37,8 +37,10 @@ const (
 
 // Config holds what the console needs from its node.
 type Config struct {
-	// API is the handler of the public API.
-	API http.Handler
+	// API carries calls to the public API, with the access.Origin of their context.
+	API connect.Transport
+	// Others serves the requests that are not for the console.
+	Others http.Handler
 	// Access supplies the authentication mode and the cluster's key, from which the key of session cookies is derived.
 	Access interface {
 		Mode() access.Mode
@@ -79,7 +81,7 @@ func (s slots) acquire(ctx context.Context, what string) error {
 
 func (s slots) release() { <-s }
 
-// New returns a handler that serves the console and passes every other request to cfg.API.
+// New returns a handler that serves the console and passes every other request to cfg.Others.
 func New(cfg Config) http.Handler {
 	c := &console{
 		cfg: cfg, api: newClients(cfg.API), cookies: newCookies(cfg.ClusterID),
@@ -95,7 +97,7 @@ func New(cfg Config) http.Handler {
 			limited.ServeHTTP(w, r)
 			return
 		}
-		cfg.API.ServeHTTP(w, r)
+		cfg.Others.ServeHTTP(w, r)
 	})
 }
 

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
 
@@ -24,7 +27,7 @@ func emptyAPIConsole(onCall func(method string)) http.Handler {
 		onCall(path.Base(r.URL.Path))
 		w.Header().Set("Content-Type", "application/proto")
 	})
-	return New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: api})
+	return New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: handlerAPI(api)})
 }
 
 // previewRequest returns a request that submits a form of the given size, which is -1 if it is unknown.
@@ -103,4 +106,17 @@ func TestSingleSignOnIsNotOfferedWithoutAProvider(t *testing.T) {
 			t.Errorf("%s: status %d, %s", page, w.Code, w.Body)
 		}
 	}
+}
+
+// handlerAPI returns a transport whose calls h serves.
+func handlerAPI(h http.Handler) connect.Transport {
+	return connecthttp.NewTransport(handlerClient{h}, "http://localhost")
+}
+
+type handlerClient struct{ http.Handler }
+
+func (c handlerClient) Do(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	c.ServeHTTP(w, r)
+	return w.Result(), nil
 }

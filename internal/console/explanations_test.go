@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -24,7 +25,7 @@ func TestAFailedExplanationIsReportedUnlessItIsExpected(t *testing.T) {
 	for code, isShown := range map[connect.Code]bool{
 		connect.CodeResourceExhausted: true, connect.CodeUnimplemented: false, connect.CodePermissionDenied: false,
 	} {
-		r := &request{ctx: t.Context(), api: &clients{Activity: failingActivity{code: code}}}
+		r := &request{ctx: t.Context(), caller: &caller{origin: new(http.Request)}, api: &clients{Activity: failingActivity{code: code}}}
 		got := r.explain("a", "")
 		if (len(got) > 0) != isShown || isShown && !strings.Contains(got[0].Message, "is unavailable. Too many requests") {
 			t.Errorf("%s: %v", code, got)

@@ -74,7 +74,7 @@ func TestANewestFirstSearchSaysHowFarBackItGot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: test.api})
+				h := New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.DiscardHandler), API: handlerAPI(test.api)})
 				w := httptest.NewRecorder()
 				h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+"executions?order=newest&handler=rare&page="+test.page, nil))
 				for _, text := range test.shows {

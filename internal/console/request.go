@@ -52,7 +52,7 @@ func (c *console) newRequest(ctx context.Context, w http.ResponseWriter, in *htt
 	who := &caller{origin: in, withholdsAudited: isRead(in) && in.Header.Get(refreshHeader) != ""}
 	query := in.URL.Query()
 	return &request{
-		api: c.api, ctx: who.bind(ctx), tenant: cmp.Or(query.Get("tenant"), defaultTenant), now: time.Now(), zone: viewerZone(in), form: query,
+		api: c.api, ctx: ctx, tenant: cmp.Or(query.Get("tenant"), defaultTenant), now: time.Now(), zone: viewerZone(in), form: query,
 		console: c, w: w, in: in, name: name, caller: who, peeked: map[string]*v1.Execution{},
 	}
 }

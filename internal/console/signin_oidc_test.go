@@ -66,7 +66,7 @@ func withSignIn(t *testing.T, test func(*testing.T, *signInTest)) {
 			}
 			w.Header().Set("Content-Type", "application/proto")
 		}
-		s.console = New(Config{Access: s, SignIn: s, URL: public, API: http.HandlerFunc(api), Logger: slog.New(slog.DiscardHandler)})
+		s.console = New(Config{Access: s, SignIn: s, URL: public, API: handlerAPI(http.HandlerFunc(api)), Logger: slog.New(slog.DiscardHandler)})
 		test(t, s)
 	})
 }

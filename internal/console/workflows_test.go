@@ -36,7 +36,7 @@ func (a cannedAPI) expect(t *testing.T, address string, texts ...string) {
 
 func expectPage(t *testing.T, api http.Handler, address string, texts ...string) {
 	t.Helper()
-	h := New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), API: api})
+	h := New(Config{Access: openAccess{}, SignIn: access.NoSignIn{}, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), API: handlerAPI(api)})
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, Path+address, nil))
 	for _, text := range texts {

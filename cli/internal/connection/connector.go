@@ -7,5 +7,5 @@ import (
 
 // ForConnector returns a client of the node that runs a connector. The caller closes it.
 func ForConnector(env connector.Env) (*client.Client, error) {
-	return client.New(connector.Address, client.WithTransport(env.HTTP), client.WithoutSpreading(), client.WithLogger(env.Logger))
+	return client.New("", client.InProcess(env.API), client.WithoutSpreading(), client.WithLogger(env.Logger))
 }

@@ -27,8 +27,8 @@ func NotifyConnector(c *cli.Context) (connector.Definition, error) {
 		return connector.Definition{}, err
 	}
 	state := &notify.Sharing{Tenant: stateTenant, Queue: "carillon.notify." + c.String("name")}
-	base := notify.Config{
-		Consumer: c.String("name"), Filter: filter, Sharing: state, ConsoleURL: connector.Address, Logger: slog.New(slog.DiscardHandler),
+	base := notify.Config{ // runConnector replaces ConsoleURL and Logger, which the check needs
+		Consumer: c.String("name"), Filter: filter, Sharing: state, ConsoleURL: "http://localhost", Logger: slog.New(slog.DiscardHandler),
 	}
 	count, err := notifier.Check(c, base)
 	if err == nil && count == 0 {

@@ -37,7 +37,10 @@ func proxyError(req *http.Request, res *http.Response) error {
 // IsFromServer reports whether the error of the call that info describes was sent by a node. Connect makes up similar errors for the
 // pages of a proxy, and for a response that it cannot read.
 func IsFromServer(err error, info *connect.CallInfo) bool {
-	exchange, _ := info.TransportInfo.(*connecthttp.ClientInfo)
+	exchange, isHTTP := info.TransportInfo.(*connecthttp.ClientInfo)
+	if !isHTTP {
+		return rpcerror.IsResponse(err)
+	}
 	status := exchange.ResponseStatus()
 	return rpcerror.IsResponse(err) && status != http.StatusOK &&
 		strings.HasPrefix(info.ResponseHeader().Get("Content-Type"), "application/json") &&

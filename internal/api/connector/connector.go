@@ -5,16 +5,13 @@ package connector
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"time"
 
+	"connectrpc.com/connect/v2"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 )
-
-// Address is the address for a client that uses Env.HTTP, which never resolves it.
-const Address = "http://localhost"
 
 // Definition describes one connector.
 type Definition struct {
@@ -35,8 +32,8 @@ func (d Definition) ID() string { return d.Kind + "/" + d.Name }
 
 // Env is what a node provides to one call of Definition.Run.
 type Env struct {
-	// HTTP reaches the node's API in memory, with the connector's identity.
-	HTTP *http.Client
+	// API reaches the node's API in process, with the connector's identity.
+	API connect.Transport
 	// Node and ConsoleURL are the node's name and the address of its console.
 	Node, ConsoleURL string
 	// Grace is how long a delivery may continue after the context has ended.

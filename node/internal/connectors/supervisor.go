@@ -5,13 +5,13 @@ package connectors
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"sync"
 	"time"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/connector"
-	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/node/internal/alarm"
 	clusterv1 "github.com/carillon-scheduler/carillon/proto/carillon/cluster/v1"
 )
@@ -38,7 +38,6 @@ type Config struct {
 // Supervisor owns the connectors of a node.
 type Supervisor struct {
 	cfg      Config
-	listener *pipeListener
 	election *election
 	runners  []*runner
 	// working ends when the connectors must drain, and drained is closed when they have.
@@ -53,13 +52,12 @@ type Supervisor struct {
 // New returns a Supervisor whose connectors are waiting.
 func New(cfg Config) *Supervisor {
 	s := &Supervisor{
-		cfg: cfg, listener: newPipeListener(), drained: make(chan struct{}),
+		cfg: cfg, drained: make(chan struct{}),
 		election: &election{store: cfg.Store, broadcast: cfg.Broadcast, claims: map[claimant]claim{}},
 	}
 	s.working, s.stopWorking = context.WithCancel(context.Background())
 	for _, d := range cfg.Definitions {
 		r := &runner{Definition: d, cfg: &s.cfg, election: s.election, changed: s.updateAlarm, env: connector.Env{
-			HTTP: s.listener.client(&access.Principal{Name: "connector:" + d.ID(), Grants: d.Grants}),
 			Node: cfg.Node, ConsoleURL: cfg.ConsoleURL, Grace: cfg.DrainTimeout * 3 / 4, Logger: cfg.Logger.With("connector", d.ID()),
 		}}
 		r.status.Store(&status{state: waiting, sinceMS: cfg.NowMS()})
@@ -68,24 +66,24 @@ func New(cfg Config) *Supervisor {
 	return s
 }
 
-// Run runs the connectors until Drain is called, and serves their calls until ctx ends. api must use an Authenticator.
-func (s *Supervisor) Run(ctx context.Context, api http.Handler) error {
+// Run runs the connectors until Drain is called or ctx ends. api must use an Authenticator.
+func (s *Supervisor) Run(ctx context.Context, api connect.Transport) error {
 	var all sync.WaitGroup
 	for _, r := range s.runners {
+		r.env.API = identified{api, &access.Principal{Name: "connector:" + r.ID(), Grants: r.Grants}}
 		all.Go(func() { r.run(s.working) })
 	}
 	go func() {
 		all.Wait()
 		close(s.drained)
 	}()
-	defer s.Drain()
-	server := httpserver.New(api, s.cfg.Logger)
-	server.ConnContext = withPrincipal
-	return httpserver.Serve(ctx, server, s.listener, 0)
+	<-ctx.Done()
+	s.Drain()
+	return nil
 }
 
 // Drain stops the connectors, and waits for them for at most Config.DrainTimeout. It is safe to leave one behind, because its calls
-// cannot reach the node once Run has returned.
+// cannot reach the node once the in-process transport is closed.
 func (s *Supervisor) Drain() {
 	s.drain.Do(func() {
 		s.stopWorking()

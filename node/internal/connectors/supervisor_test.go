@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -48,7 +47,7 @@ func startNodes(t *testing.T, count int, run func(context.Context, connector.Env
 	t.Cleanup(all.Wait)
 	for _, n := range nodes {
 		all.Go(func() {
-			if err := n.Run(t.Context(), http.NotFoundHandler()); err != nil {
+			if err := n.Run(t.Context(), nil); err != nil {
 				t.Error(err)
 			}
 		})

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net/http"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
@@ -14,7 +16,7 @@ import (
 // BufferedBytes is how much of a response net/http buffers until the handler returns.
 const BufferedBytes = 2 << 10
 
-// exchange is one HTTP request and its response. It wraps the response writer to detect a response that could not be delivered.
+// exchange is one request and its response. It wraps the response writer to detect a response that could not be delivered.
 // It is not safe for concurrent use; handlers run on the request's goroutine.
 type exchange struct {
 	*httpserver.Transfer
@@ -25,10 +27,12 @@ type exchange struct {
 	// procedure is empty if the path is not that of an API call. counted is set once the call has been reported to Metrics.
 	procedure string
 	counted   bool
-	body      intake
-	page      pageMemory
-	call      call.Call
-	caller    *guard.Caller
+	// refusal is the code of an in-process call that has failed, which has no HTTP status to show it.
+	refusal connect.Code
+	body    intake
+	page    pageMemory
+	call    call.Call
+	caller  *guard.Caller
 	// retryKeys are the values of keyHeader.
 	retryKeys []string
 }
@@ -36,15 +40,15 @@ type exchange struct {
 type exchangeKey struct{}
 
 // newExchange reads the request id and trace id from the headers. Malformed values are ignored, since they are only diagnostic.
-func newExchange(w http.ResponseWriter, r *http.Request) *exchange {
+func newExchange(t *httpserver.Transfer, r *http.Request, response http.Header) *exchange {
 	var v validate.Violations
 	id := r.Header.Get("X-Request-Id")
 	if v.Key("X-Request-Id", id); id == "" || len(v.List) > 0 {
 		id = ident.New()
 	}
-	w.Header().Set("X-Request-Id", id)
-	c := &exchange{Transfer: httpserver.NewTransfer(w, r), retryKeys: r.Header[keyHeader]}
-	c.call = call.Call{RequestID: id, TraceID: traceID(r.Header.Get("Traceparent")), Header: w.Header(), ReleaseBody: c.body.release}
+	response.Set("X-Request-Id", id)
+	c := &exchange{Transfer: t, retryKeys: r.Header[keyHeader]}
+	c.call = call.Call{RequestID: id, TraceID: traceID(r.Header.Get("Traceparent")), Header: response, ReleaseBody: c.body.release}
 	return c
 }
 
@@ -62,6 +66,9 @@ func traceID(traceparent string) string {
 	}
 	return id
 }
+
+// Header returns the headers of the response.
+func (c *exchange) Header() http.Header { return c.call.Header }
 
 // Write notes whether the response could be written.
 func (c *exchange) Write(b []byte) (int, error) {

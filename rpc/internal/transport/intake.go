@@ -75,15 +75,23 @@ func (in *intake) Read(p []byte) (int, error) {
 	case n == 0:
 		return 0, err
 	}
+	if err := in.add(n); err != nil {
+		return 0, err
+	}
+	return n, err
+}
+
+// add charges n more bytes of the message to the budget.
+func (in *intake) add(n int) error {
 	in.arrived += int64(n)
 	size := in.arrived
 	if in.compressed {
 		size += min(in.arrived*maxGzipRatio, in.maxBytes)
 	}
 	if !in.budget.Resize(&in.charge, size, in.tier(size)) {
-		return 0, asAPIError(errNoMemory)
+		return asAPIError(errNoMemory)
 	}
-	return n, err
+	return nil
 }
 
 // Close does nothing: the request's Transfer deals with the rest of the body.

@@ -109,6 +109,14 @@ func (m *Method) serve(ctx context.Context, _ connect.Spec, stream connect.Serve
 	return stream.Send(res)
 }
 
+// checkSize rejects a message that is too large for the call.
+func (m *Method) checkSize(size int64) error {
+	if size > int64(m.maxBytes) {
+		return apierror.InvalidField("", "the message has %d bytes; at most %d are allowed", size, m.maxBytes)
+	}
+	return nil
+}
+
 // procedures maps Connect and gRPC paths to methods.
 type procedures map[string]*Method
 

@@ -26,6 +26,9 @@ func (s *Server) countRefusal(c *exchange, start time.Time) {
 
 // refusalCode reads the error code from the response, because Connect reports nothing else about a request that it rejects.
 func (c *exchange) refusalCode() connect.Code {
+	if c.refusal != 0 {
+		return c.refusal
+	}
 	const grpcStatus = "Grpc-Status"
 	if code, err := strconv.ParseUint(cmp.Or(c.Header().Get(grpcStatus), c.Header().Get(http.TrailerPrefix+grpcStatus)), 10, 32); err == nil {
 		return connect.Code(code)

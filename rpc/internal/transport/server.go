@@ -29,6 +29,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/api/openapi"
 	"github.com/carillon-scheduler/carillon/internal/api/staleness"
 	"github.com/carillon-scheduler/carillon/internal/api/warning"
+	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 	"github.com/carillon-scheduler/carillon/rpc/internal/apierror"
 	"github.com/carillon-scheduler/carillon/rpc/internal/capacity"
@@ -122,10 +123,8 @@ func AllowOrigins(origins []string, h http.Handler) http.Handler {
 
 // ServeHTTP serves one request within the limits on time and memory.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	c := newExchange(w, r)
-	ctx, caller := s.cfg.Guard.Begin(r, &c.call)
-	r, c.caller = r.WithContext(context.WithValue(ctx, exchangeKey{}, c)), caller
-	c.body.open(s.cfg.Memory, c.Transfer, r)
+	c := newExchange(httpserver.NewTransfer(w, r), r, w.Header())
+	r = s.begin(c, r)
 	defer c.Finish()
 	defer c.body.release()
 	defer c.page.release()
@@ -139,6 +138,31 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if c.call.Undelivered != nil && isGone {
 		c.call.Undelivered()
 	}
+}
+
+// begin returns r with the call and its caller in the context, and with a body that is charged to the memory budget.
+func (s *Server) begin(c *exchange, r *http.Request) *http.Request {
+	ctx, caller := s.cfg.Guard.Begin(r, &c.call)
+	r, c.caller = r.WithContext(context.WithValue(ctx, exchangeKey{}, c)), caller
+	c.body.open(s.cfg.Memory, c.Transfer, r)
+	return r
+}
+
+// startCall applies the name and limits of m to a request, and starts its span as startSpan does.
+func (s *Server) startCall(c *exchange, r *http.Request, m *Method, rt *route) (_ *http.Request, end func()) {
+	c.call.Name, c.call.Facts, c.procedure = string(m.schema.Name()), m.facts.CallFacts, m.procedure
+	c.body.expect(m)
+	if m.hintsLeader {
+		leaderhint.Write(c.Header(), s.cfg.Leader())
+	}
+	return s.startSpan(c, r, m, rt)
+}
+
+// authenticate identifies the caller, whose share of the memory budget the request then uses.
+func (s *Server) authenticate(c *exchange) error {
+	err := s.cfg.Guard.Authenticate(c.caller)
+	c.body.charge.Identity = c.caller.PoolIdentity()
+	return err
 }
 
 // route authenticates a request and sends it to its transport. Only health checks need no credentials.
@@ -161,13 +185,8 @@ func (s *Server) route(c *exchange, r *http.Request) {
 		}
 	}
 	if m != nil {
-		c.call.Name, c.call.Facts, c.procedure = string(m.schema.Name()), m.facts.CallFacts, m.procedure
-		c.body.expect(m)
-		if m.hintsLeader {
-			leaderhint.Write(c.Header(), s.cfg.Leader())
-		}
 		var end func()
-		r, end = s.startSpan(c, r, m, match.route)
+		r, end = s.startCall(c, r, m, match.route)
 		defer end()
 	}
 	if c.call.Name == "GetClock" {
@@ -175,9 +194,8 @@ func (s *Server) route(c *exchange, r *http.Request) {
 	}
 	err := superseded
 	if err == nil {
-		err = s.cfg.Guard.Authenticate(c.caller)
+		err = s.authenticate(c)
 	}
-	c.body.charge.Identity = c.caller.PoolIdentity()
 	if err == nil {
 		epoch.Write(c.Header())
 	}
@@ -217,11 +235,11 @@ func (s *Server) serveOther(c *exchange, r *http.Request) {
 
 // serveProcedure serves a Connect or gRPC call. A request whose Content-Length exceeds the limit is rejected unread.
 func (s *Server) serveProcedure(m *Method, w http.ResponseWriter, r *http.Request) {
-	if r.ContentLength <= int64(m.maxBytes) {
-		m.connect.ServeHTTP(w, r)
+	if err := m.checkSize(r.ContentLength); err != nil {
+		s.refuse(w, r, err)
 		return
 	}
-	s.refuse(w, r, apierror.InvalidField("", "the message has %d bytes; at most %d are allowed", r.ContentLength, m.maxBytes))
+	m.connect.ServeHTTP(w, r)
 }
 
 // refuse writes an error in the request's protocol, without reading the request.

@@ -85,7 +85,7 @@ func KeyScope(e *storagev1.Execution) string { return rows.KeyScope(e) }
 
 // CanReportAgain reports whether the failure of the child e, which may be nil, is undone in its parent's journal if it is requeued.
 func CanReportAgain(r Reader, e *storagev1.Execution) bool {
-	if !e.GetParent().GetReported() || ReadMeta(r).Level < bound.RelativesLevel {
+	if !e.GetParent().GetReported() {
 		return false
 	}
 	_, key := rows.ParentJournal(e.Parent)

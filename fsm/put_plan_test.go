@@ -12,7 +12,7 @@ import (
 // plansOf is what reading alone says of the puts in an entry: of one that is alone in it and has no key.
 func plansOf(r Reader, e *storagev1.Entry) (plans []*Result) {
 	for _, c := range e.Commands {
-		if c.PutJob == nil || c.PutJob.IdempotencyKey != "" || len(e.Commands) > 1 {
+		if c.PutJob == nil || c.PutJob.IdempotencyKey != "" || len(e.Commands) > 1 || ReadMeta(r).Level < BaseLevel {
 			plans = append(plans, nil)
 			continue
 		}

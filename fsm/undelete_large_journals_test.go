@@ -99,15 +99,16 @@ func TestUndeleteNeverRestoresPartOfAJournal(t *testing.T) {
 	p.expectReplay(replay)
 }
 
-func TestAtLevel4ARecurringJobReturnsWithoutAnExecutionWhoseJournalIsTooLarge(t *testing.T) {
+func TestALargeJournalInABackupOfLevel4ReturnsWhole(t *testing.T) {
 	r := durableShard{orderingShard{restoredShard{newRecorder(1, bound.UndeleteLevel), t}}}
 	r.createJob("order", everyMinute(), nil)
-	p, _ := waitingWithLargeJournal(r, r.fireAfter(bound.MinuteMS, 1)[0], fillWithValues)
+	p, replay := waitingWithLargeJournal(r, r.fireAfter(bound.MinuteMS, 1)[0], fillWithValues)
 	parts := p.backUp()
+	p.must(raiseTo(BaseLevel))
 	p.wipeTenant()
-	item := p.must(undeleteCommand(parts...)).Items[0]
-	if _, _, found := Find(p.s, p.id); found || outcomeOf(item) != "RESTORED" || !strings.Contains(item.Undeleted.Reason, "too large") {
-		t.Errorf("got %v; the execution is back: %t", item.Undeleted, found)
+	p.undelete("RESTORED", parts...)
+	if found, _, _ := Find(p.s, p.id); JournalLength(p.s, found) != strings.Count(replay, " ")+1 {
+		t.Errorf("the journal has %d entries", JournalLength(p.s, found))
 	}
 }
 

@@ -525,7 +525,7 @@ func limitEdges() map[string][]edge {
 		// Tested in drain_test.go and executions_test.go.
 		"shed_after": nil, "payload_page": nil,
 		// Enforced by packages query and undelete, and not by the validation of a request.
-		"explained_journals": nil, "undeleted_journal": nil,
+		"explained_journals": nil,
 		// Tested in pages_test.go, and in package fsm.
 		"page_bytes": nil, "page_memory": nil, "hidden_rows": nil, "used_queues": nil,
 		// Tested in queue_demand_test.go.

@@ -144,3 +144,20 @@ func TestPlantedFaultIdempotencyApartIsCaught(t *testing.T) {
 	}
 	t.Log(err)
 }
+
+func TestALeadersFirstEntryRaisesTheShardToTheBaseLevel(t *testing.T) {
+	var machine *fsm.Machine
+	s := newSolo(t, func(c *Config) {
+		c.OpenMachine = func(shard uint32, rows fsm.Reader) Machine {
+			machine = fsm.Open(shard, rows)
+			return machine
+		}
+	})
+	if level := machine.Meta().Level; level >= fsm.BaseLevel {
+		t.Fatalf("a new shard is at level %d", level)
+	}
+	s.established()
+	if level := machine.Meta().Level; level != fsm.BaseLevel {
+		t.Errorf("the leader serves at level %d", level)
+	}
+}

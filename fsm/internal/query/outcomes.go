@@ -76,7 +76,7 @@ func ReplacesDeletedJob(r rows.Reader, j JobRow) bool {
 
 func RetainedFromMS(meta *storagev1.Meta, retentionMS int64) int64 {
 	unit := int64(bound.HourMS)
-	if retentionMS < bound.HourMS && meta.Level >= bound.ShortRetentionLevel {
+	if retentionMS < bound.HourMS {
 		unit = bound.MinuteMS
 	}
 	return meta.ClockMs/unit*unit - retentionMS + 1

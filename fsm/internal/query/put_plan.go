@@ -25,7 +25,7 @@ func PlanPut(r rows.Reader, c *storagev1.PutJob, nowMS int64) result.Result {
 	if r := spec.PutRefusal(c, j); r != nil {
 		return result.Result{Refusal: r}
 	}
-	level := rows.ReadMeta(r).GetLevel()
+	level := max(rows.ReadMeta(r).GetLevel(), bound.BaseLevel)
 	res := result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_CREATED}
 	planned := &storagev1.Job{State: storagev1.JobState_JOB_STATE_ACTIVE, CreatedMs: nowMS, UpdatedMs: nowMS}
 	if j != nil {
@@ -91,9 +91,9 @@ func exactKeysRefusal(exact settings.ExactKeys, want *storagev1.CreateJob, j *st
 
 // planOver returns the outcome that a put would have on an existing job.
 func (v *JobView) planOver(r rows.Reader, want *storagev1.CreateJob, level uint32) result.Result {
-	isDead := level >= bound.RedefineLevel && v.Execution.GetState() == storagev1.ExecutionState_EXECUTION_STATE_DEAD
+	isDead := v.Execution.GetState() == storagev1.ExecutionState_EXECUTION_STATE_DEAD
 	isChangeable := isDead || !series.IsOneShot(v.Job) || v.Execution == nil || v.NextMS != 0 || IsUnstarted(r, v.Execution)
-	if spec.SameDefinition(want, v.Job) && !(level >= bound.JobFeaturesLevel && isChangeable && spec.UnhashedRetryDiffers(want, v.Job.Template)) {
+	if spec.SameDefinition(want, v.Job) && !(isChangeable && spec.UnhashedRetryDiffers(want, v.Job.Template)) {
 		return result.Result{Put: storagev1.PutOutcome_PUT_OUTCOME_UNCHANGED}
 	}
 	if series.IsOneShot(v.Job) == series.Recurs(want.Schedule) {
@@ -108,7 +108,7 @@ func (v *JobView) planOver(r rows.Reader, want *storagev1.CreateJob, level uint3
 		if r := spec.DeadUpdateRefusal(v.Execution, fields, want.Template); r != nil {
 			return result.Result{Refusal: r}
 		}
-	case level >= bound.JobFeaturesLevel && IsUnstarted(r, v.Execution):
+	case IsUnstarted(r, v.Execution):
 		if slices.Contains(fields, "schedule") {
 			return result.Result{Refusal: spec.DueRefusal()}
 		}

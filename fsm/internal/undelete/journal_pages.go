@@ -29,7 +29,7 @@ func (sv *saver) pageLargestJournal(list []*storagev1.SavedExecution) bool {
 		return n
 	}
 	x := slices.MaxFunc(list, func(a, b *storagev1.SavedExecution) int { return weight(a) - weight(b) })
-	if sv.level < bound.JournalPagesLevel || len(x.JournalEntries) == 0 {
+	if len(x.JournalEntries) == 0 {
 		return false
 	}
 	x.JournalEntries, x.HasJournalPages = nil, true

@@ -24,7 +24,7 @@ type Visitor = func(part *storagev1.SavedJob, omitted []string) (wantsMore bool,
 // one searches the ready executions. The jobs of a sequence come in its order.
 func Save(r rows.Reader, f *storagev1.Selection, visit Visitor) error {
 	sv := &saver{r: r, filter: f, visit: visit, finder: search.NewFinder(r, 0), clockMS: rows.ReadMeta(r).ClockMs, backfills: map[string][]string{}}
-	sv.finder.IndexesLeases, sv.level = true, rows.ReadMeta(r).Level
+	sv.finder.IndexesLeases = true
 	for _, kind := range [...]byte{keys.KindLeased, keys.KindReady} {
 		sv.scanned = append(sv.scanned, scanUnindexed(r, kind, f.Tenant, math.MaxInt, func(e *storagev1.Execution) bool {
 			return !e.OneShot && !rows.IsStep(e) && strings.HasPrefix(e.JobId, f.IdPrefix)
@@ -60,7 +60,6 @@ type saver struct {
 	visit     Visitor
 	finder    *search.Finder
 	clockMS   int64
-	level     uint32
 	scanned   []*unindexed
 	backfills map[string][]string
 	err       error

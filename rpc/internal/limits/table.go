@@ -121,7 +121,6 @@ var Table = []Section{
 		{"step_error", "the error of a durable step, which counts towards the journal's bytes", "4,096 bytes, and 128 for its type", "", "truncated"},
 		{"child_rivals", "the sleeps and waits that race a child while the handler is suspended", "16, where each signal or child of a wait counts as one more; 4 KiB for the payload of a signal", "", "the child wins if it ends before the handler has resumed"},
 		{"explained_journals", "the journals that ExplainJob reads", "5 journals, and the current state of 10 failed children in each", "", "the advice is less specific; use `carillon executions journal`"},
-		{"undeleted_journal", "a journal that `carillon backup undelete` copies from a backup of version 0.4.0", "about 1 MiB together with its job and execution", "", "unless the cluster still has the journal, an unfinished execution or dead letter is not restored, nor is its job if that is one-shot"},
 	}},
 	{"Queries", []Limit{
 		{"page_size", "`page_size`", "1 to 1,000", "100", ""},

@@ -11,7 +11,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testbinary"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // previousBinary is a build that reports one state machine level less than it supports. make upgrade-test uses the real release.
@@ -62,21 +61,17 @@ func TestARollingUpgrade(t *testing.T) {
 	if got := f.levels(); got != current {
 		t.Errorf("one node is behind, and shards are at levels %s", got)
 	}
-	await(t, "clients may use ordered keys, which both versions know", f.nodes[0].acceptsOrderedKeys)
 	upgrade(f.nodes[1], previous) // it goes back
 	upgrade(f.nodes[1], next)
 	upgrade(f.nodes[2], next)
 	await(t, "every shard is at level "+higher, func() bool { return f.levels() == higher })
 	d.awaitFiring("three nodes are upgraded one after the other")
 
-	f.refusesToJoin(fmt.Sprintf("n%d", len(f.nodes)+1), "older than the cluster's")
+	f.newcomer(f.nodes[0]).expectRefusal(previous, "older than the cluster's")
+	if n := len(f.nodes[0].status().GetNodes()); n != len(f.nodes) {
+		t.Errorf("the cluster has %d nodes, must have %d", n, len(f.nodes))
+	}
 	d.end()
-}
-
-// acceptsOrderedKeys sends a batch whose only item is invalid, so that it creates no job.
-func (s *server) acceptsOrderedKeys() bool {
-	req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{}}, WithDetails: true}
-	return call(s.t, s.jobs().BatchCreateJobs, req).GetAcceptsOrderedKeys()
 }
 
 func TestAShardAtAnUnknownLevelStopsTheStart(t *testing.T) {
@@ -90,18 +85,21 @@ func TestAShardAtAnUnknownLevelStopsTheStart(t *testing.T) {
 	}
 }
 
-// refusesToJoin starts a node with an empty disk and the previous version's binary, which the cluster must not take.
-func (f *fleet) refusesToJoin(name, says string) {
-	f.t.Helper()
+// newcomer prepares a node with an empty disk that joins through member.
+func (f *fleet) newcomer(member *server) *server {
+	name := fmt.Sprint("n", len(f.nodes)+1)
 	s := &server{t: f.t, dir: filepath.Join(f.t.TempDir(), name), addr: freeAddr(f.t), http: newHTTPClient()}
-	s.args = []string{"--name", name, "--join", f.nodes[0].addr, "--cluster-secret-file", f.secret}
-	s.binary = previousBinary(f.t)
+	s.args = []string{"--name", name, "--join", member.addr, "--cluster-secret-file", f.secret}
 	f.t.Cleanup(s.kill)
+	return s
+}
+
+// expectRefusal starts s with a binary, or the current one for "", and expects it to fail with a message.
+func (s *server) expectRefusal(binary, says string) {
+	s.t.Helper()
+	s.binary = binary
 	s.launch()
 	if code := s.exitCode(); code == 0 || !strings.Contains(s.log.String(), says) {
-		f.t.Errorf("it ended with code %d, must say %q\n%s", code, says, s.log)
-	}
-	if n := len(f.nodes[0].status().GetNodes()); n != len(f.nodes) {
-		f.t.Errorf("the cluster has %d nodes, must have %d", n, len(f.nodes))
+		s.t.Fatalf("it ended with code %d, must say %q\n%s", code, says, s.log)
 	}
 }

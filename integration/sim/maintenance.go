@@ -62,7 +62,7 @@ func (l *leadership) maintain() {
 	if !l.quarantined && fsm.HousekeepDue(rows, l.n.clockMS(), eventsMaxAgeMS) {
 		propose(&storagev1.Command{Housekeep: &storagev1.Housekeep{Limit: uint32(c.between(1, 500)), EventsMaxAgeMs: eventsMaxAgeMS}})
 	}
-	if !l.quarantined && !c.cfg.Quiet { // the figures are at risk only from faults
+	if !l.quarantined && !c.cfg.Quiet && !c.runsOldRelease() { // the figures are at risk only from faults
 		l.storeFigures(propose)
 	}
 	if usage := fsm.UsageBefore(rows, always); len(usage.GetItems()) > 0 {

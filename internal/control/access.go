@@ -32,6 +32,7 @@ type AccessRecords struct {
 	Revision int64
 	Values   map[string][]byte
 	// Fenced reports whether version 0.1.0, which does not authenticate its callers, is refused when it registers.
+	// Every change sets it.
 	Fenced bool
 }
 
@@ -41,6 +42,4 @@ type AccessChange struct {
 	Revision int64
 	// Values holds the new values by key. A nil value deletes its record.
 	Values map[string][]byte
-	// Fenced is the new value of AccessRecords.Fenced.
-	Fenced bool
 }

@@ -62,7 +62,7 @@ func (p *MemoryPlane) changeAccessLocked(ctx context.Context, change AccessChang
 		}
 	}
 	m.access.Revision++
-	m.access.Fenced = change.Fenced
+	m.access.Fenced = true
 	return m.access.Revision, m.changedLocked()
 }
 

@@ -27,7 +27,7 @@ func TestAccessRecordsChangeByRevision(t *testing.T) {
 		equal(t, string(records.Values[control.FoundersKey]), `["s1"]`)
 
 		change := control.AccessChange{
-			Revision: records.Revision, Values: map[string][]byte{"a": []byte("1"), control.FoundersKey: nil}, Fenced: true,
+			Revision: records.Revision, Values: map[string][]byte{"a": []byte("1"), control.FoundersKey: nil},
 		}
 		notified := make(chan bool, 16)
 		running(t, func(ctx context.Context) error { return p.WatchAccess(ctx, func() { notified <- true }) })
@@ -53,16 +53,16 @@ func TestAFencedClusterHasAnotherIDForOlderBinaries(t *testing.T) {
 	server := startServer(t, ServerConfig{Dir: t.TempDir()})
 	p, id := openEtcd(t, server), store("s1", 1).ClusterID
 	must(t, p.Bootstrap(t.Context(), control.Seed{ClusterID: id, Shards: 1, Stores: []string{"s1"}}))
-	for i, want := range []string{fenceNotice, id} {
+	for i := range 2 {
 		revision, err := p.AccessRevision(t.Context())
 		must(t, err)
-		_, err = p.ChangeAccess(t.Context(), control.AccessChange{Revision: revision, Fenced: want == fenceNotice})
+		_, err = p.ChangeAccess(t.Context(), control.AccessChange{Revision: revision})
 		must(t, err)
 		stored, err := server.Client().Get(t.Context(), keyCluster)
 		must(t, err)
 		var asOlderBinariesReadIt plainCluster
 		must(t, json.Unmarshal(stored.Kvs[0].Value, &asOlderBinariesReadIt))
-		equal(t, asOlderBinariesReadIt.ID, want)
+		equal(t, asOlderBinariesReadIt.ID, fenceNotice)
 
 		registerAtLevel(t, p, "s1", uint64(i+1), fsm.MaxLevel)
 		m, err := p.Map(t.Context())

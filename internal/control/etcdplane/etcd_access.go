@@ -19,9 +19,9 @@ const (
 	keyAccessRevision = "/access-revision"
 )
 
-// fenceNotice replaces the id in the cluster record while the cluster is fenced. Version 0.1.0 would serve every caller,
-// and it checks levels only for a new store. It does compare the cluster's id at every start, and prints the id if it differs.
-const fenceNotice = "one that authenticates its callers, which this binary cannot do; start the node with a newer binary"
+// fenceNotice replaces the id in the cluster record of a fenced cluster. Version 0.1.0 would serve every caller, and it restarts
+// without asking its peers. It does compare the cluster's id at every start, and prints the id if it differs.
+const fenceNotice = "one that has been upgraded; start the node with a newer binary"
 
 // plainCluster is a clusterRecord without its UnmarshalJSON method.
 type plainCluster clusterRecord
@@ -39,13 +39,6 @@ func (r *clusterRecord) UnmarshalJSON(value []byte) error {
 	*r = clusterRecord(stored.plainCluster)
 	r.ID = cmp.Or(stored.FencedID, stored.ID)
 	return err
-}
-
-func (c storedCluster) withFence(fenced bool) storedCluster {
-	if c.ID, c.FencedID = cmp.Or(c.FencedID, c.ID), ""; fenced {
-		c.ID, c.FencedID = fenceNotice, c.ID
-	}
-	return c
 }
 
 func decodeStoredCluster(kvs []*mvccpb.KeyValue) (cluster storedCluster, err error) {
@@ -113,8 +106,9 @@ func (p *Etcd) ChangeAccess(ctx context.Context, change control.AccessChange) (i
 		return 0, err
 	}
 	ops := []clientv3.Op{clientv3.OpPut(keyAccessRevision, "")}
-	if change.Fenced != (cluster.FencedID != "") {
-		ops = append(ops, clientv3.OpPut(keyCluster, control.EncodeJSON(cluster.withFence(change.Fenced))))
+	if cluster.FencedID == "" {
+		cluster.ID, cluster.FencedID = fenceNotice, cluster.ID
+		ops = append(ops, clientv3.OpPut(keyCluster, control.EncodeJSON(cluster)))
 	}
 	for key, value := range change.Values {
 		if value == nil {

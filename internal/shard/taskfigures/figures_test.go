@@ -259,7 +259,6 @@ func TestFiguresLastForTheirWindowAndThePeriodBeforeAndAreThenRemoved(t *testing
 func TestTheTimeBeforeAnUpgradeIsReportedAsMissing(t *testing.T) {
 	s := newShardOn(t, store.OpenMemory(), 4) // version 0.4.0
 	s.run(0, succeeded, s.job("a"))
-	s.count()
 	s.expectGap(carillonv1.TaskGapReason_TASK_GAP_REASON_NOT_RECORDED, s.nowMS-hourMS, s.nowMS)
 	s.must(&storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: fsm.BaseLevel}})
 	s.run(time.Minute, succeeded, s.job("a"))

@@ -242,8 +242,10 @@ func (nw *Network) local() route.Local {
 	return nw.cfg.Local
 }
 
+// receiveFrame ignores a node from before version 0.5.0, so that it can neither lead nor count toward a majority. A node registers before
+// it sends frames, so its record is old only until the next refresh if it has been upgraded.
 func (nw *Network) receiveFrame(f replica.Frame) {
-	if nw.serving() && nw.cfg.Disk.MayReplicate() {
+	if nw.serving() && nw.cfg.Disk.MayReplicate() && !IsOld(nw.cfg.Peers.record(f.From)) {
 		nw.cfg.Local.Host.Receive(f)
 	}
 }

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/server/lineage"
 	"github.com/carillon-scheduler/carillon/node/internal/calls"
@@ -126,6 +128,24 @@ func (ps *Peers) Addr(store string) (addr string, ok bool) {
 	return s.Addr, ok
 }
 
+// Level returns the level with which a peer's store has registered, or 0 if that is not known.
+func (ps *Peers) Level(store string) uint32 { return ps.record(store).Level }
+
+func (ps *Peers) record(store string) control.StoreRecord {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.stores[store]
+}
+
+// IsOld reports whether a store last registered with a release before 0.5.0. It is false for the records of LoadStores, which do not say.
+func IsOld(s control.StoreRecord) bool { return s.NodeID != 0 && s.Level < fsm.BaseLevel }
+
+// OldNodeError tells the operator what to do about a running node from before version 0.5.0.
+func OldNodeError(name string) error {
+	return fmt.Errorf("node %s runs a version before 0.5.0, from which there is no rolling upgrade; "+
+		"stop all nodes, and then start them with the new binary", name)
+}
+
 // KnowsAll reports whether every address is that of a store of this cluster, present or past.
 func (ps *Peers) KnowsAll(addrs []string) bool {
 	records := ps.Records()
@@ -136,9 +156,7 @@ func (ps *Peers) KnowsAll(addrs []string) bool {
 
 // Describe returns the identity of a peer, for use as its status when it does not respond.
 func (ps *Peers) Describe(store string) *clusterv1.NodeStatus {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	s := ps.stores[store]
+	s := ps.record(store)
 	return &clusterv1.NodeStatus{Id: s.NodeID, Name: s.Name, Store: store, Address: s.Addr}
 }
 

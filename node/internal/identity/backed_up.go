@@ -32,8 +32,7 @@ func CheckBackedUp(records map[string][]byte) (access.Mode, error) {
 // start. That start creates the signing key.
 func Restore(ctx context.Context, plane control.AccessPlane, file ModeFile, records map[string][]byte) error {
 	const recordsPerChange = 16 // of large bindings, within etcd's limit on the size of a request
-	mode, err := CheckBackedUp(records)
-	if err != nil {
+	if _, err := CheckBackedUp(records); err != nil {
 		return err
 	}
 	revision, err := plane.AccessRevision(ctx)
@@ -41,7 +40,7 @@ func Restore(ctx context.Context, plane control.AccessPlane, file ModeFile, reco
 		return err
 	}
 	for keys := range slices.Chunk(append(slices.Collect(maps.Keys(records)), control.FoundersKey), recordsPerChange) {
-		change := control.AccessChange{Revision: revision, Values: values{}, Fenced: mode != access.Off}
+		change := control.AccessChange{Revision: revision, Values: values{}}
 		for _, key := range keys {
 			change.Values[key] = records[key] // nil for the founders, which deletes them
 		}

@@ -225,18 +225,16 @@ func (s *Store) tryChange(ctx context.Context, plan func(*snapshot) (values, err
 	if err != nil {
 		return err
 	}
-	after := control.AccessRecords{Values: maps.Clone(before.records.Values)}
+	after := control.AccessRecords{Values: maps.Clone(before.records.Values), Fenced: true}
 	for key, value := range changed {
 		if after.Values[key] = value; value == nil {
 			delete(after.Values, key)
 		}
 	}
-	mode, _ := decodeMode(after.Values[modeKey]) // install has reported any damage
-	if after.Fenced = mode.Mode != access.Off; len(changed) == 0 && after.Fenced == before.records.Fenced {
+	if len(changed) == 0 && before.records.Fenced {
 		return nil
 	}
-	after.Revision, err = s.cfg.Plane.ChangeAccess(ctx,
-		control.AccessChange{Revision: before.records.Revision, Values: changed, Fenced: after.Fenced})
+	after.Revision, err = s.cfg.Plane.ChangeAccess(ctx, control.AccessChange{Revision: before.records.Revision, Values: changed})
 	if err == nil {
 		s.install(after)
 	}

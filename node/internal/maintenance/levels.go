@@ -10,6 +10,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/shard"
+	"github.com/carillon-scheduler/carillon/node/internal/cluster"
 	"github.com/carillon-scheduler/carillon/node/internal/hosted"
 	"github.com/carillon-scheduler/carillon/node/internal/loop"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -31,8 +32,6 @@ type Levels struct {
 	Failures *Failures
 
 	formed atomic.Bool
-	// reached is a level that all replicas on this node have had.
-	reached atomic.Uint32
 	// common is the highest level that all stores support, and since is when Run first saw that.
 	common uint32
 	since  time.Time
@@ -45,11 +44,8 @@ const (
 	formingTimeout = time.Minute
 )
 
-// Forming reports whether the shards of a new cluster are still being raised to their first level.
+// Forming reports whether the shards of a new cluster are still being raised to the newest level.
 func (lv *Levels) Forming() bool { return lv.Founding && !lv.formed.Load() }
-
-// Reached reports whether all replicas on this node have reached a level. It reads no rows, and can lag by a few seconds.
-func (lv *Levels) Reached(level uint32) bool { return lv.reached.Load() >= level }
 
 // Run raises the level of the shards that this node leads, until ctx ends. It waits until every store's binary has supported the
 // higher level for lv.After, which leaves time to roll an upgrade back. A level is never lowered.
@@ -62,10 +58,9 @@ func (lv *Levels) Run(ctx context.Context) error {
 		if err := hosted.SaveFounding(lv.Local.Engine, false); err != nil {
 			return err
 		}
-		lv.noteRaised(lv.replicas()) // before the node is ready
 		lv.formed.Store(true)
 	}
-	for lv.noteRaised(lv.replicas()); loop.Sleep(ctx, min(levelEvery, lv.After)) == nil; lv.noteRaised(lv.replicas()) {
+	for loop.Sleep(ctx, min(levelEvery, lv.After)) == nil {
 		lv.check(ctx, lv.replicas())
 	}
 	return nil
@@ -81,20 +76,21 @@ func (lv *Levels) check(ctx context.Context, replicas replicaLevels) {
 	if err != nil {
 		return // never raise a level without a current list of the stores
 	}
+	for _, s := range stores {
+		if s.Live && cluster.IsOld(s) {
+			lv.Failures.report(ctx, workLevels, "an old node is ignored", "error", cluster.OldNodeError(s.Name))
+		}
+	}
+	// Leaders of version 0.5.0 do not raise their shards to the level that this node's requests assume, until their own wait is over.
+	lv.raise(ctx, replicas, fsm.BaseLevel)
 	if common := control.CommonLevel(stores); common != lv.common {
 		lv.common, lv.since = common, time.Now()
 	}
 	if time.Since(lv.since) < lv.After {
 		return
 	}
-	for _, shard := range lv.raise(ctx, replicas, lv.common) {
+	for _, shard := range lv.raise(ctx, replicas.onlyLed(), lv.common) {
 		lv.Logger.Info("every node supports a higher level, and the shard uses it", "shard", shard, "level", lv.common)
-	}
-}
-
-func (lv *Levels) noteRaised(replicas replicaLevels) {
-	for replicas.allAt(lv.reached.Load() + 1) {
-		lv.reached.Add(1)
 	}
 }
 
@@ -110,16 +106,16 @@ func (lv *Levels) raiseNewCluster(ctx context.Context) {
 			return false
 		}
 		level := control.CommonLevel(stores)
-		lv.raise(ctx, lv.replicas(), level)
+		lv.raise(ctx, lv.replicas().onlyLed(), level)
 		return lv.replicas().allAt(level)
 	})
 }
 
-// raise proposes level to the shards that this node leads and that are below it, and returns those that have applied it.
+// raise proposes level to the shards whose replicas are below it, and returns those that have applied it.
 func (lv *Levels) raise(ctx context.Context, replicas replicaLevels, level uint32) (raised []uint32) {
 	var cmds []shard.Command
 	for _, r := range replicas {
-		if r.led && r.level < level {
+		if r.level < level {
 			cmds = append(cmds, shard.Command{Shard: r.shard, Command: &storagev1.Command{RaiseLevel: &storagev1.RaiseLevel{Level: level}}})
 		}
 	}
@@ -140,6 +136,10 @@ type replicaLevel struct {
 }
 
 type replicaLevels []replicaLevel
+
+func (rs replicaLevels) onlyLed() replicaLevels {
+	return slices.DeleteFunc(slices.Clone(rs), func(r replicaLevel) bool { return !r.led })
+}
 
 // allAt reports whether there are replicas and all have reached level.
 func (rs replicaLevels) allAt(level uint32) bool {

@@ -52,14 +52,11 @@ func TestTheWaitForALevelDoesNotRestartWithANewLeader(t *testing.T) {
 	})
 }
 
-func TestALevelIsReachedOnceEveryLocalReplicaHasIt(t *testing.T) {
-	var lv Levels
-	for _, step := range []struct {
-		replicas replicaLevels
-		want     uint32
-	}{{nil, 0}, {replicaLevels{{level: 3}, {level: 2}}, 2}, {replicaLevels{{level: 3}}, 3}, {nil, 3}} {
-		if lv.noteRaised(step.replicas); !lv.Reached(step.want) || lv.Reached(step.want+1) {
-			t.Errorf("with %v the level is %d, want %d", step.replicas, lv.reached.Load(), step.want)
-		}
+func TestAShardBelowTheBaseLevelIsRaisedToItWithoutAWaitWhoeverLeadsIt(t *testing.T) {
+	proposed := &raiseRecorder{}
+	lv := &Levels{Plane: upgradedPlane{}, Proposer: proposed, After: time.Hour}
+	lv.check(t.Context(), replicaLevels{{shard: 1, level: fsm.BaseLevel}, {shard: 2, level: fsm.BaseLevel - 1}})
+	if cmds := proposed.cmds; len(cmds) != 1 || cmds[0].Shard != 2 || cmds[0].Command.RaiseLevel.Level != fsm.BaseLevel {
+		t.Errorf("proposed %v", cmds)
 	}
 }

@@ -20,6 +20,9 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	if !m.registered.Load() {
 		return busy("the contacted node is still starting")
 	}
+	if err := m.guard.refuseOldCaller(ctx, req.GetStoreUuid(), req.GetAddress()); err != nil {
+		return &clusterv1.JoinResponse{Reason: err.Error()}, nil
+	}
 	switch err := m.checkHolding(ctx, control.Holding{Origin: req.GetShardOrigin(), Node: req.GetName(), Store: req.GetStoreUuid()}); {
 	case errors.Is(err, control.ErrNotAwaited):
 		return &clusterv1.JoinResponse{Reason: err.Error()}, nil

@@ -93,6 +93,9 @@ func (m *Member) enterCluster(ctx context.Context) error {
 	}
 	m.registered.Store(true)
 	m.startSession()
+	if err := whileUnavailable(ctx, m.awaitOldNodes); err != nil {
+		return err
+	}
 	if m.deps.Local.Map != nil {
 		return whileUnavailable(ctx, m.registerShards)
 	}

@@ -18,6 +18,8 @@ type probe struct {
 	StoreUUID string
 	PeersHash string
 	Encrypted bool
+	// TooOld is the result of refuseOldNode.
+	TooOld error
 }
 
 // response is the result of probing a peer. Err is set if the peer did not respond.

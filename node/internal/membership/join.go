@@ -75,6 +75,11 @@ func (m *Member) passGate(ctx context.Context) (admitted, error) {
 // probePeers probes all peers concurrently and applies the start gate to their responses.
 func (m *Member) probePeers(ctx context.Context) decision {
 	responses := shard.All(ctx, m.candidates(), m.probePeer)
+	for _, r := range responses {
+		if r.Probe.TooOld != nil {
+			return decision{Refuse: r.Probe.TooOld}
+		}
+	}
 	if err := m.refuseUnencrypted(responses); err != nil {
 		return decision{Refuse: err}
 	}
@@ -133,7 +138,7 @@ func (m *Member) probePeer(ctx context.Context, p Peer) response {
 	}
 	return response{Peer: p, Probe: probe{
 		ClusterID: res.GetClusterId(), Name: res.GetName(), StoreUUID: res.GetStoreUuid(), PeersHash: res.GetPeersHash(),
-		Encrypted: res.GetEncrypted(),
+		Encrypted: res.GetEncrypted(), TooOld: refuseOldNode(res),
 	}}
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/server/lineage"
@@ -191,6 +193,11 @@ func (dg *DiskGuard) checkSurvey(s survey) error {
 		return fmt.Errorf("data directory %s: %w", dg.dir, dg.foreignClusterError(s))
 	}
 	for _, r := range s.own {
+		if err := refuseOldNode(r.res); err != nil {
+			return err
+		}
+	}
+	for _, r := range s.own {
 		if err := dg.compareHistories(r.res); err != nil {
 			return fmt.Errorf("data directory %s: %w", dg.dir, err)
 		}
@@ -240,11 +247,14 @@ func (dg *DiskGuard) WatchForeignPeers(ctx context.Context, alarms *alarm.Board)
 
 // Probe returns this node's identity, and what it knows about the caller's store. It is served even while the node is starting.
 func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
+	if err := dg.refuseOldCaller(ctx, req.GetStoreUuid(), req.GetAddress()); err != nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, err.Error())
+	}
 	ident := dg.dir.Ident()
 	res := &clusterv1.ProbeResponse{
 		Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Formed: ident.Formed,
 		Boot: ident.Boots, BootId: ident.BootID, Version: dg.cfg.Version, Address: dg.cfg.Address,
-		History: dg.Announcement(nil, true), Encrypted: dg.cfg.Encrypted,
+		History: dg.Announcement(nil, true), Encrypted: dg.cfg.Encrypted, Level: supportedLevel(),
 	}
 	if dg.inCluster.Load() {
 		res.ClusterId = ident.ClusterID

@@ -33,6 +33,7 @@ func TestLeasesUnderWayWhenTheStopBeginsAreGivenBack(t *testing.T) {
 		c := newCluster(t, "a", "b")
 		c.lead(2, "b")
 		a, b := c.nodes["a"], c.nodes["b"]
+		b.poller = NewPoller(b.router, PollerConfig{Map: numbered(2)})
 		slow := slowRelease{b, make(chan struct{}, 1), make(chan struct{})}
 		b.mu.Lock()
 		b.local = slow

@@ -3,7 +3,6 @@ package relay
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +10,8 @@ import (
 	"os"
 	"strings"
 	"unicode"
-	"unicode/utf16"
+
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 const (
@@ -72,35 +72,16 @@ func ParseSecret(text []byte) ([]byte, error) {
 	return key, nil
 }
 
-// secretText undoes what editors and shells add to a file: its encoding, a byte order mark and surrounding white space.
+// secretText undoes what editors and shells add to a file: its encoding, a byte order mark and surrounding white space. A binary key
+// stays as it is, even if it happens to start like UTF-16.
 func secretText(content []byte) string {
-	text, ok := fromUTF16(content)
-	if !ok {
-		text = string(content)
+	text, err := usertext.Decode(content)
+	if err != nil || bytes.ContainsFunc(text, isUnprintable) {
+		text = bytes.TrimPrefix(content, []byte("\uFEFF"))
 	}
-	return strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF"))
+	return string(bytes.TrimSpace(text))
 }
 
-// fromUTF16 decodes printable UTF-16 text that starts with a byte order mark. It reports false for anything else, which includes
-// a binary key that happens to start with the same two bytes.
-func fromUTF16(content []byte) (string, bool) {
-	var order binary.ByteOrder
-	switch {
-	case len(content)%2 != 0:
-		return "", false
-	case bytes.HasPrefix(content, []byte{0xFF, 0xFE}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(content, []byte{0xFE, 0xFF}):
-		order = binary.BigEndian
-	default:
-		return "", false
-	}
-	var units []uint16
-	for i := 2; i < len(content); i += 2 {
-		units = append(units, order.Uint16(content[i:]))
-	}
-	text := string(utf16.Decode(units))
-	return text, !strings.ContainsFunc(text, func(r rune) bool {
-		return r == unicode.ReplacementChar || !unicode.IsPrint(r) && !unicode.IsSpace(r)
-	})
+func isUnprintable(r rune) bool {
+	return !unicode.IsPrint(r) && !unicode.IsSpace(r)
 }

@@ -92,7 +92,10 @@ type Result struct {
 // cannot be read.
 func Convert(name string, content []byte, options Options) (*Result, error) {
 	c := newConversion(options)
-	text, err := c.decode(content)
+	text, err := decode(content)
+	if err == nil {
+		err = checkUTF8(text)
+	}
 	if err != nil {
 		return nil, err
 	}

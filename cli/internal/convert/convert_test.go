@@ -82,12 +82,6 @@ func TestTheFormatIsDetectedInEveryEncoding(t *testing.T) {
 	}
 }
 
-func TestWindows1252IsReadWithANote(t *testing.T) {
-	r := mustConvert(t, "id;every;payload\na;1h;Gr\xfc\xdfe \x80\n", Options{})
-	wantJobs(t, r, `id: "a" schedule {every {interval {seconds: 3600}}} payload: "Grüße €"`)
-	wantNotes(t, r, map[int]string{0: "Windows-1252"})
-}
-
 func TestJobFilesAreNotDetected(t *testing.T) {
 	for _, text := range []string{
 		"id: a\nschedule: {every: 1h}\npayloadText: |\n  0 9 * * * command\n",
@@ -108,6 +102,8 @@ func TestAFileThatCannotBeReadIsAnError(t *testing.T) {
 		{"", " \n", "empty"},
 		{"", "hello\n", "--format"},
 		{"", "PK\x03\x04\x00", "save the table as CSV"},
+		{"", "id;every;payload\ra;1h;Gr\xfc\xdfe \x80\n", "line 2 is not valid UTF-8"},
+		{"", "\xff\xfei\x00\x00\xd8d\x00", "UTF-16 with a damaged character"},
 		{"", "i\x00d\x00", "save it as UTF-8"},
 		{CSV, "a,mail,0 9 * * *\n", "no header"},
 		{CSV, "id,cron,schedule\n", "both mean cron"},

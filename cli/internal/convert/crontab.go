@@ -212,7 +212,7 @@ func (t *crontab) setSchedule(e *Entry, fields []string) error {
 func ReadCrontab(name string, content []byte, options Options) ([]*Entry, *Result, error) {
 	c := newConversion(options)
 	list := &entryList{conversion: c, names: map[string]bool{}, uses: map[string]int{}}
-	text, err := decodeUnicode(content) // other bytes reach the shell unchanged, as in cron
+	text, err := decode(content) // other bytes reach the shell unchanged, as in cron
 	if err == nil {
 		err = c.readCrontab(name, text, list)
 	}

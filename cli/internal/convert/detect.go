@@ -24,7 +24,7 @@ var Formats = []Format{Crontab, SystemCrontab, Kubernetes, CSV}
 // Detect returns the format of a file from its name and content, or false if it has none of the formats. It reports both
 // kinds of crontab as Crontab.
 func Detect(name string, content []byte) (Format, bool) {
-	text, err := new(conversion).decode(content)
+	text, err := decode(content)
 	if err != nil {
 		return "", false
 	}

@@ -1,7 +1,6 @@
 package usertext
 
 import (
-	"bytes"
 	"encoding/binary"
 	"io"
 	"strings"
@@ -10,31 +9,52 @@ import (
 	"unicode/utf16"
 )
 
-func TestStreamsAreDecodedToUTF8(t *testing.T) {
-	text := strings.Repeat("id: é\uFFFD😀\r\n", 2000)
-	for _, mark := range []string{"", "\uFEFF"} {
-		files := [][]byte{[]byte(mark + text)}
-		for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-			file, err := binary.Append(nil, order, utf16.Encode([]rune(mark+text)))
-			if err != nil {
-				t.Fatal(err)
-			}
-			files = append(files, file)
-		}
-		for _, file := range files {
-			for _, in := range []io.Reader{bytes.NewReader(file), iotest.OneByteReader(bytes.NewReader(file))} {
-				if got, err := io.ReadAll(NewReader(in)); err != nil || string(got) != text {
-					t.Errorf("% x… is read as %.20q, %v", file[:8], got, err)
-				}
+// readers returns the ways of decoding a file.
+func readers(file string) []func() ([]byte, error) {
+	return []func() ([]byte, error){
+		func() ([]byte, error) { return Decode([]byte(file)) },
+		func() ([]byte, error) { return io.ReadAll(NewReader(strings.NewReader(file))) },
+		func() ([]byte, error) { return io.ReadAll(NewReader(iotest.OneByteReader(strings.NewReader(file)))) },
+	}
+}
+
+func inUTF16(order binary.AppendByteOrder, text string) string {
+	var file []byte
+	for _, unit := range utf16.Encode([]rune(text)) {
+		file = order.AppendUint16(file, unit)
+	}
+	return string(file)
+}
+
+func TestTextIsDecodedToUTF8(t *testing.T) {
+	text := strings.Repeat("id: é😀\r\n", 2000)
+	for file, want := range map[string]string{
+		"": "", "a": "a", "\uFEFF": "", text: text, "\uFEFF" + text: text,
+		inUTF16(binary.LittleEndian, "\uFEFF"+text): text,
+		inUTF16(binary.BigEndian, "\uFEFF"+text):    text,
+		"\uFFFD caf\xe9":                            "\uFFFD caf\xe9",
+		"\uFEFF\uFFFD caf\xe9":                      "\uFFFD caf\xe9",
+	} {
+		for _, read := range readers(file) {
+			if got, err := read(); err != nil || string(got) != want {
+				t.Errorf("%.20q is read as %.20q, %v", file, got, err)
 			}
 		}
 	}
 }
 
-func TestDamagedUTF16IsRefused(t *testing.T) {
-	for _, file := range []string{"\xff\xfea\x00b", "\xff\xfe\x00\xd8a\x00", "\xff\xfe\x00\xd8"} {
-		if got, err := io.ReadAll(NewReader(strings.NewReader(file))); err != errBadUTF16 {
-			t.Errorf("%q is read as %q, %v", file, got, err)
+func TestWhatCannotBeDecodedIsRefusedWithTheCause(t *testing.T) {
+	for file, want := range map[string]error{
+		"\xff\xfea\x00b": errBadUTF16, "\xff\xfe\x00\xd8a\x00": errBadUTF16, "\xff\xfe\x00\xd8": errBadUTF16,
+		inUTF16(binary.BigEndian, "\uFEFF"+strings.Repeat("a", 9000)) + "\xdc\x00\x00a": errBadUTF16,
+		inUTF16(binary.LittleEndian, "id: a"):                                           errBinary,
+		inUTF16(binary.BigEndian, "id: a"):                                              errBinary,
+		"\xff\xfe\x00\x00a\x00\x00\x00":                                                 errBinary, // UTF-32
+	} {
+		for _, read := range readers(file) {
+			if got, err := read(); err != want {
+				t.Errorf("%.20q is read as %.20q, %v", file, got, err)
+			}
 		}
 	}
 }

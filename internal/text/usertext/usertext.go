@@ -4,15 +4,47 @@ package usertext
 
 import (
 	"bytes"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"os"
-	"unicode/utf16"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// ReadFile returns the content of a file of at most limit bytes as UTF-8 without a byte order mark. The file may be UTF-16 if
-// it starts with a byte order mark.
+var (
+	errBinary   = errors.New("the file is binary, UTF-32, or UTF-16 without a byte order mark; save it as UTF-8 text")
+	errBadUTF16 = errors.New("the file is UTF-16 with a damaged character; correct it and save the file as UTF-8")
+)
+
+// Decode returns text without its byte order mark, and converts it to UTF-8 if the mark is that of UTF-16. It fails on NUL characters
+// and on damaged UTF-16. All other bytes stay as they are, so a caller that needs valid UTF-8 checks that, and can name the line.
+func Decode(content []byte) ([]byte, error) {
+	text, _, err := transform.Bytes(newDecoder(), content)
+	return text, err
+}
+
+// decoder turns what its library would replace or pass on silently into errors.
+type decoder struct{ transform.Transformer }
+
+func newDecoder() decoder { return decoder{unicode.BOMOverride(transform.Nop)} }
+
+// Transform implements transform.Transformer.
+func (d decoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	written, read, err = d.Transformer.Transform(dst, src, atEOF)
+	text := dst[:written]
+	if at := bytes.IndexByte(text, 0); at >= 0 {
+		return at, read, errBinary
+	}
+	// In text that was only copied, a replacement character is the author's.
+	if at := bytes.Index(text, []byte("\uFFFD")); at >= 0 && !bytes.HasSuffix(src[:read], text) {
+		return at, read, errBadUTF16
+	}
+	return written, read, err
+}
+
+// ReadFile returns the decoded content of a file of at most limit bytes.
 func ReadFile(name string, limit int) ([]byte, error) {
 	file, err := os.Open(name)
 	if err != nil {
@@ -26,22 +58,8 @@ func ReadFile(name string, limit int) ([]byte, error) {
 	if len(content) > limit {
 		return nil, fmt.Errorf("%s is larger than %d KiB; check that it is the right file", name, limit>>10)
 	}
-	switch even := len(content)%2 == 0; {
-	case even && bytes.HasPrefix(content, []byte{0xFF, 0xFE}):
-		content = fromUTF16(content, binary.LittleEndian)
-	case even && bytes.HasPrefix(content, []byte{0xFE, 0xFF}):
-		content = fromUTF16(content, binary.BigEndian)
+	if content, err = Decode(content); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	if bytes.IndexByte(content, 0) >= 0 {
-		return nil, fmt.Errorf("%s is binary, or UTF-16 without a byte order mark; save it as UTF-8 text", name)
-	}
-	return bytes.TrimPrefix(content, []byte("\uFEFF")), nil
-}
-
-func fromUTF16(content []byte, order binary.ByteOrder) []byte {
-	units := make([]uint16, len(content)/2)
-	for i := range units {
-		units[i] = order.Uint16(content[2*i:])
-	}
-	return []byte(string(utf16.Decode(units)))
+	return content, nil
 }

@@ -8,8 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
 
 // pipeTimeout bounds the wait for a file that is a pipe.
@@ -33,9 +32,9 @@ func readText(path string, limit int) (string, error) {
 	if len(raw) > limit {
 		return "", fmt.Errorf("%s has more than %d bytes; %w", path, limit, errTooLarge)
 	}
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
+	text, err := usertext.Decode(raw)
 	if err != nil {
-		return "", fmt.Errorf("decode %s: %w", path, err)
+		return "", fmt.Errorf("%s: %w", path, err)
 	}
 	return string(text), nil
 }

@@ -6,11 +6,11 @@ import (
 	"fmt"
 )
 
-// memoryImport keeps its rows as the tree that will be merged in.
+// memoryImport keeps its rows until they are installed.
 type memoryImport struct {
 	engine *Memory
 	order  importOrder
-	rows   *node
+	rows   []memoryRow
 	// err is the first error, which is permanent, or errImportFinished after Install or
 	// Abort.
 	err error
@@ -48,8 +48,7 @@ func (i *memoryImport) set(key, value []byte) error {
 	if err := i.order.next(key); err != nil {
 		return err
 	}
-	key = bytes.Clone(key)
-	i.rows = i.rows.set(commitIDs.Add(1), key, append([]byte{}, value...), priorityOf(key))
+	i.rows = append(i.rows, memoryRow{bytes.Clone(key), append([]byte{}, value...)})
 	return nil
 }
 
@@ -74,12 +73,14 @@ func (m *Memory) Install(im Import) error {
 	i.err = errImportFinished
 	span := m.replaced.begin(i.order.start, i.order.end)
 	defer m.replaced.ended(span)
-	before, rest := m.visible.split(i.order.start)
-	_, after := rest.split(i.order.end)
-	m.visible = merge(merge(before, i.rows), after)
+	m.unshare()
+	m.deleteRange(i.order.start, i.order.end)
+	for _, row := range i.rows {
+		m.put(row)
+	}
 	i.rows = nil
 	m.commits++
-	m.synced, m.unsynced = m.visible, nil
+	m.unsynced = nil
 	m.installs++
 	return nil
 }

@@ -4,20 +4,31 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+
+	"github.com/RaduBerinde/btreemap"
 )
 
-// Memory is a deterministic in-memory [Engine] for tests and the simulation. It keeps
-// the state after every commit that has not been synced yet, so that Crash can return
-// any of them. It starts no goroutines. See Engine for the methods.
+// rowTree holds rows in key order. A clone shares its nodes with the original until either is changed.
+type rowTree = btreemap.BTreeMap[[]byte, []byte]
+
+const treeDegree = 6
+
+// memoryRow is a row, or with a nil value its absence.
+type memoryRow struct{ key, value []byte }
+
+// Memory is a deterministic in-memory [Engine] for tests and the simulation. It can undo the commits that have not been synced yet,
+// so that Crash can return the state after any of them. It starts no goroutines. See Engine for the methods.
 type Memory struct {
-	mu sync.Mutex
-	// visible is the latest state, synced is the state that survives any crash, and
-	// unsynced are the states after each later commit, oldest first.
-	visible  *node
-	synced   *node
-	unsynced []*node
-	// commits counts all commits; the image of commit n is unsynced[n-1-(commits-len(unsynced))].
+	// mu also guards the trees of iterators and snapshots.
+	mu      sync.Mutex
+	visible *rowTree
+	// isShared is set if an iterator or a snapshot was opened on visible.
+	isShared bool
+	// unsynced holds the rows as they were before each write of each unsynced commit, oldest first.
+	unsynced [][]memoryRow
+	// commits counts all commits, of which unsynced has the last.
 	commits           uint64
 	failed            error
 	open              int
@@ -28,18 +39,22 @@ type Memory struct {
 }
 
 // OpenMemory returns an empty engine.
-func OpenMemory() *Memory { return &Memory{} }
+func OpenMemory() *Memory {
+	return &Memory{visible: btreemap.New[[]byte, []byte](treeDegree, bytes.Compare)}
+}
 
 // Crash returns an engine with the rows that a restart would find if the machine stopped now: those of the commits that
 // were waited for, and of the first keep commits after them, 0 <= keep <= Unsynced(). The receiver is left as it is.
 func (m *Memory) Crash(keep int) *Memory {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	image := m.synced
-	if keep > 0 {
-		image = m.unsynced[keep-1]
+	restarted := &Memory{visible: m.visible.Clone()}
+	for _, commit := range slices.Backward(m.unsynced[keep:]) {
+		for _, row := range slices.Backward(commit) {
+			restarted.put(row)
+		}
 	}
-	return &Memory{visible: image, synced: image}
+	return restarted
 }
 
 // Unsynced returns how many commits a crash may lose.
@@ -66,23 +81,24 @@ func (m *Memory) Get(key []byte) (value []byte, ok bool, err error) {
 	if m.failed != nil {
 		return nil, false, fmt.Errorf("get row: %w", m.failed)
 	}
-	value, ok = m.visible.get(key)
+	_, value, ok = m.visible.Get(key)
 	return bytes.Clone(value), ok, nil
 }
 
 func (m *Memory) NewIter(start, end []byte) (Iterator, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.isShared = true
 	return m.newIter(m.visible, start, end)
 }
 
-func (m *Memory) newIter(root *node, start, end []byte) (Iterator, error) {
+func (m *Memory) newIter(rows *rowTree, start, end []byte) (Iterator, error) {
 	m.iters++
 	if m.failed != nil {
 		return nil, fmt.Errorf("open iterator: %w", m.failed)
 	}
 	m.open++
-	return &memoryIter{treapIter{root: root, start: bytes.Clone(start), end: bytes.Clone(end)}, m}, nil
+	return &memoryIter{engine: m, rows: rows, start: bytes.Clone(start), end: bytes.Clone(end)}, nil
 }
 
 func (m *Memory) NewSnapshot() (Snapshot, error) {
@@ -92,6 +108,7 @@ func (m *Memory) NewSnapshot() (Snapshot, error) {
 		return nil, fmt.Errorf("open snapshot: %w", m.failed)
 	}
 	m.open++
+	m.isShared = true
 	return &memorySnapshot{m, m.visible, m.replaced.number.Load()}, nil
 }
 
@@ -103,24 +120,50 @@ func (m *Memory) Commit(b Batch, sync bool) (wait func() error, err error) {
 	if m.failed != nil {
 		return nil, fmt.Errorf("commit batch: %w", m.failed)
 	}
-	id := commitIDs.Add(1)
+	m.unshare()
+	before := make([]memoryRow, 0, b.Len())
 	for _, w := range b.(*memoryBatch).writes {
-		switch w.kind {
-		case writeSet:
-			m.visible = m.visible.set(id, w.key, w.value, priorityOf(w.key))
-		case writeDelete:
-			m.visible = m.visible.remove(id, w.key)
-		case writeDeleteRange:
-			m.visible = m.visible.removeRange(w.key, w.value)
+		if w.end != nil {
+			before = append(before, m.deleteRange(w.key, w.end)...)
+		} else {
+			before = append(before, m.put(w.memoryRow))
 		}
 	}
 	m.commits++
-	m.unsynced = append(m.unsynced, m.visible)
+	m.unsynced = append(m.unsynced, before)
 	if !sync {
 		return nil, nil
 	}
 	number := m.commits
 	return func() error { return m.sync(number) }, nil
+}
+
+// unshare leaves the current tree to its open readers. It comes before every change.
+func (m *Memory) unshare() {
+	if m.isShared && m.open > 0 {
+		m.visible = m.visible.Clone()
+	}
+	m.isShared = false
+}
+
+// put sets or deletes a row, and returns what it was before.
+func (m *Memory) put(row memoryRow) memoryRow {
+	if row.value == nil {
+		_, row.value, _ = m.visible.Delete(row.key)
+	} else {
+		_, row.value, _ = m.visible.ReplaceOrInsert(row.key, row.value)
+	}
+	return row
+}
+
+func (m *Memory) deleteRange(start, end []byte) (deleted []memoryRow) {
+	for key, value := range m.visible.Ascend(btreemap.GE(start), btreemap.LT(end)) {
+		deleted = append(deleted, memoryRow{key, value})
+	}
+	for _, row := range deleted {
+		m.visible.Delete(row.key)
+	}
+	return deleted
 }
 
 // sync makes the commits up to number durable.
@@ -130,13 +173,8 @@ func (m *Memory) sync(number uint64) error {
 	if m.failed != nil {
 		return fmt.Errorf("sync batch: %w", m.failed)
 	}
-	first := m.commits - uint64(len(m.unsynced)) + 1
-	if number < first {
-		return nil
-	}
-	covered := number - first + 1
-	m.synced = m.unsynced[covered-1]
-	m.unsynced = append([]*node(nil), m.unsynced[covered:]...)
+	later := min(int(m.commits-number), len(m.unsynced))
+	m.unsynced = slices.Delete(m.unsynced, 0, len(m.unsynced)-later)
 	return nil
 }
 
@@ -169,25 +207,62 @@ func (m *Memory) closed() error {
 	return nil
 }
 
-// memoryIter is a treapIter that its engine counts.
+// memoryIter reads a few rows with each search, because the tree has no cursor.
 type memoryIter struct {
-	treapIter
-	engine *Memory
+	engine     *Memory
+	rows       *rowTree
+	start, end []byte
+	// ahead holds the current row and some that follow. It is a part of buffer.
+	ahead  []memoryRow
+	buffer [8]memoryRow
+}
+
+// read positions the iterator at the first row within a bound, and reads up to n rows.
+func (i *memoryIter) read(from btreemap.LowerBound[[]byte], n int) bool {
+	to := btreemap.Max[[]byte]()
+	if i.end != nil {
+		to = btreemap.LT(i.end)
+	}
+	i.engine.mu.Lock()
+	defer i.engine.mu.Unlock()
+	i.ahead = i.buffer[:0]
+	i.rows.AscendFunc(from, to, func(key, value []byte) bool {
+		i.ahead = append(i.ahead, memoryRow{key, value})
+		return len(i.ahead) < n
+	})
+	return i.Valid()
+}
+
+func (i *memoryIter) First() bool { return i.read(btreemap.GE(i.start), len(i.buffer)) }
+
+func (i *memoryIter) Next() bool {
+	if len(i.ahead) > 1 {
+		i.ahead = i.ahead[1:]
+		return true
+	}
+	return i.Valid() && i.read(btreemap.GT(i.Key()), len(i.buffer))
 }
 
 func (i *memoryIter) Find(key []byte) bool {
 	i.engine.mu.Lock()
-	defer i.engine.mu.Unlock()
 	i.engine.gets++
-	return i.seek(key) && bytes.Equal(i.Key(), key)
+	i.engine.mu.Unlock()
+	return i.read(btreemap.GE(key), 1) && bytes.Equal(i.Key(), key)
 }
 
-func (i *memoryIter) Error() error { return nil }
-func (i *memoryIter) Close() error { return i.engine.closed() }
+func (i *memoryIter) SetBounds(start, end []byte) {
+	i.start, i.end, i.ahead = bytes.Clone(start), bytes.Clone(end), nil
+}
+
+func (i *memoryIter) Valid() bool   { return len(i.ahead) > 0 }
+func (i *memoryIter) Key() []byte   { return i.ahead[0].key }
+func (i *memoryIter) Value() []byte { return i.ahead[0].value }
+func (i *memoryIter) Error() error  { return nil }
+func (i *memoryIter) Close() error  { return i.engine.closed() }
 
 type memorySnapshot struct {
 	engine *Memory
-	root   *node
+	rows   *rowTree
 	// number is how many installs there were when it was made.
 	number uint64
 }
@@ -202,7 +277,7 @@ func (s *memorySnapshot) Get(key []byte) (value []byte, ok bool, err error) {
 	if err := s.engine.replaced.check(s.number, key, append(bytes.Clone(key), 0)); err != nil {
 		return nil, false, fmt.Errorf("get row: %w", err)
 	}
-	value, ok = s.root.get(key)
+	_, value, ok = s.rows.Get(key)
 	return bytes.Clone(value), ok, nil
 }
 
@@ -212,39 +287,31 @@ func (s *memorySnapshot) NewIter(start, end []byte) (Iterator, error) {
 	if err := s.engine.replaced.check(s.number, start, end); err != nil {
 		return nil, fmt.Errorf("open iterator: %w", err)
 	}
-	return s.engine.newIter(s.root, start, end)
+	return s.engine.newIter(s.rows, start, end)
 }
 
 func (s *memorySnapshot) Close() error { return s.engine.closed() }
 
-type writeKind uint8
-
-const (
-	writeSet writeKind = iota
-	writeDelete
-	writeDeleteRange
-)
-
-// write is one write of a batch; value is the end of a range delete.
+// write is one write of a batch. If end is set, it deletes the rows from key up to there.
 type write struct {
-	kind       writeKind
-	key, value []byte
+	memoryRow
+	end []byte
 }
 
 type memoryBatch struct{ writes []write }
 
 func (b *memoryBatch) Set(key, value []byte) {
 	// Never nil: an empty value is a value.
-	b.writes = append(b.writes, write{writeSet, bytes.Clone(key), append([]byte{}, value...)})
+	b.writes = append(b.writes, write{memoryRow: memoryRow{bytes.Clone(key), append([]byte{}, value...)}})
 }
 
 func (b *memoryBatch) Delete(key []byte) {
-	b.writes = append(b.writes, write{writeDelete, bytes.Clone(key), nil})
+	b.writes = append(b.writes, write{memoryRow: memoryRow{key: bytes.Clone(key)}})
 }
 
 func (b *memoryBatch) DeleteRange(start, end []byte) {
 	if bytes.Compare(start, end) < 0 {
-		b.writes = append(b.writes, write{writeDeleteRange, bytes.Clone(start), bytes.Clone(end)})
+		b.writes = append(b.writes, write{memoryRow{key: bytes.Clone(start)}, bytes.Clone(end)})
 	}
 }
 

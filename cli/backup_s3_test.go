@@ -9,14 +9,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/minio/minio-go/v7"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testminio"
 )
 
 // startMinIO starts a server with the bucket "backups", and directs the commands to it.
-func startMinIO(t *testing.T) minio.Core {
+func startMinIO(t *testing.T) *s3.Client {
 	server, err := testminio.Start(t.TempDir())
 	backupMust(t, err)
 	t.Cleanup(server.Stop)
@@ -26,18 +27,17 @@ func startMinIO(t *testing.T) minio.Core {
 	return server.Client
 }
 
-func s3Objects(t *testing.T, s3 minio.Core, prefix string) (objects []minio.ObjectInfo) {
-	for object := range s3.Client.ListObjectsIter(t.Context(), "backups", minio.ListObjectsOptions{Prefix: prefix}) {
-		backupMust(t, object.Err)
-		objects = append(objects, object)
-	}
-	return objects
+func s3Objects(t *testing.T, minio *s3.Client, prefix string) []types.Object {
+	page, err := minio.ListObjectsV2(t.Context(), &s3.ListObjectsV2Input{Bucket: new("backups"), Prefix: &prefix})
+	backupMust(t, err)
+	return page.Contents
 }
 
 // openUploads counts the unfinished multipart uploads of an unencrypted backup. MinIO lists them only by their full name.
-func openUploads(t *testing.T, s3 minio.Core, prefix string) (count int) {
+func openUploads(t *testing.T, minio *s3.Client, prefix string) (count int) {
 	for shard := 1; shard <= 4; shard++ {
-		found, err := s3.ListMultipartUploads(t.Context(), "backups", fmt.Sprintf("%sshard-%05d.zst", prefix, shard), "", "", "", 10)
+		name := fmt.Sprintf("%sshard-%05d.zst", prefix, shard)
+		found, err := minio.ListMultipartUploads(t.Context(), &s3.ListMultipartUploadsInput{Bucket: new("backups"), Prefix: &name})
 		backupMust(t, err)
 		count += len(found.Uploads)
 	}
@@ -45,7 +45,7 @@ func openUploads(t *testing.T, s3 minio.Core, prefix string) (count int) {
 }
 
 func TestS3(t *testing.T) {
-	s3, shared := startMinIO(t), startForBackup(t)
+	minio, shared := startMinIO(t), startForBackup(t)
 	shared.fillOneShard(12)
 	run := func(name string, test func(t *testing.T, s realServer)) {
 		t.Run(name, func(t *testing.T) { test(t, realServer{shared.Server, t}) })
@@ -55,8 +55,8 @@ func TestS3(t *testing.T) {
 		const location = "'s3://backups/nightly/a b+é' --encryption-key-file backup.key"
 		s.wantLine("backup create --rate 0 --to "+location, exit.OK, `jobs +56\n`)
 		multipart := 0
-		for _, object := range s3Objects(t, s3, "nightly/a b+é/") {
-			if strings.HasSuffix(object.ETag, "-2") {
+		for _, object := range s3Objects(t, minio, "nightly/a b+é/") {
+			if strings.HasSuffix(*object.ETag, `-2"`) {
 				multipart++
 			}
 		}
@@ -77,22 +77,25 @@ func TestS3(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		s.createHooked(ctx, "--rate 0 --to s3://backups/cut", func(string) *http.Response {
-			if ctx.Err() == nil && openUploads(t, s3, "cut/") > 0 {
+			if ctx.Err() == nil && openUploads(t, minio, "cut/") > 0 {
 				wantVerify(t, "--from s3://backups/cut", exit.Failed, "the backup is incomplete")
 				s.wantLine("backup create --to s3://backups/cut", exit.Failed, "still running or was interrupted")
 				cancel()
 			}
 			return nil
 		}, exit.Interrupted, "interrupted")
-		if objects, uploads := s3Objects(t, s3, "cut/"), openUploads(t, s3, "cut/"); len(objects) > 0 || uploads > 0 {
+		if objects, uploads := s3Objects(t, minio, "cut/"), openUploads(t, minio, "cut/"); len(objects) > 0 || uploads > 0 {
 			t.Errorf("%d objects and %d uploads remain", len(objects), uploads)
 		}
 	})
 
 	run("missing and replaced objects are found", func(t *testing.T, s realServer) {
 		s.must(words("backup create --rate 0 --to s3://backups/damaged/")...)
-		backupMust(t, s3.RemoveObject(t.Context(), "backups", "damaged/shard-00001.zst", minio.RemoveObjectOptions{}))
-		_, err := s3.Client.PutObject(t.Context(), "backups", "damaged/shard-00002.zst", strings.NewReader("other"), 5, minio.PutObjectOptions{})
+		bucket := new("backups")
+		_, err := minio.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: bucket, Key: new("damaged/shard-00001.zst")})
+		backupMust(t, err)
+		other := &s3.PutObjectInput{Bucket: bucket, Key: new("damaged/shard-00002.zst"), Body: strings.NewReader("other")}
+		_, err = minio.PutObject(t.Context(), other)
 		backupMust(t, err)
 		wantVerify(t, "--from s3://backups/damaged", exit.Failed, `(?s)00001.zst is missing.*00002.zst has 5 bytes`)
 	})

@@ -54,7 +54,7 @@ var dependencyOwners = map[string]string{
 	"github.com/prometheus/...":               "node node/internal/... relay cli/internal/worker internal/api/connector client client/sqljobs",
 	"go.opentelemetry.io/...":                 "{client,rpc}/... cli/internal/otlp internal/base/spans node node/internal/cluster node/route",
 	"github.com/{coreos/go-oidc,go-jose}/...": "node/internal/identity",
-	"github.com/{minio/minio-go,aws}/...":     "internal/backup/objstore internal/testutil/testminio",
+	"github.com/aws/...":                      "internal/backup/objstore internal/testutil/testminio",
 	"filippo.io/age/...":                      "internal/backup/archive integration/compat",
 	"github.com/jackc/...":                    "internal/base/dburl client/sqljobs/pgxjobs examples/go bench/peers",
 	"github.com/go-sql-driver/...":            "internal/base/dburl",

@@ -10,12 +10,15 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"net/netip"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/s3utils"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 )
 
 const (
@@ -26,15 +29,17 @@ const (
 
 // bucket is a Location on an S3-compatible server.
 type bucket struct {
-	client minio.Core
+	client *s3Client
 	// prefix is empty or ends with a slash.
 	name, prefix string
 	warn         func(format string, args ...any)
 }
 
+var bucketName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{1,61}[A-Za-z0-9]$`)
+
 func parseBucket(path string) (Location, error) {
 	name, prefix, _ := strings.Cut(path, "/")
-	if err := s3utils.CheckValidBucketName(name); err != nil || strings.Contains(name, ":") {
+	if ip, _ := netip.ParseAddr(name); ip.IsValid() || !bucketName.MatchString(name) {
 		return nil, fmt.Errorf("%q is not a bucket name; write s3://BUCKET/PREFIX, and give a server's address with --s3-endpoint", name)
 	}
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
@@ -45,72 +50,80 @@ func parseBucket(path string) (Location, error) {
 
 func (b *bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.prefix, "/") }
 
+func (b *bucket) key(name string) *string { return new(b.prefix + name) }
+
 // explain names the server in an error and translates the responses that Location specifies. It does not wrap network errors,
 // which the CLI would attribute to the cluster.
 func (b *bucket) explain(ctx context.Context, err error) error {
-	response := minio.ToErrorResponse(err)
-	server := b.client.EndpointURL()
-	switch {
+	switch response, server := responseOf(err), b.client.server; {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case response.Code == minio.NoSuchKey:
+	case response.code == "NoSuchKey", response.code == "NotFound":
 		return fs.ErrNotExist
-	case response.StatusCode == http.StatusPreconditionFailed:
+	case response.status == http.StatusPreconditionFailed:
 		return fs.ErrExist
-	case response.Code == minio.NoSuchBucket:
+	case response.code == "NoSuchBucket":
 		return fmt.Errorf("S3 server %s has no bucket %q; create it first", server, b.name)
-	case response.StatusCode == http.StatusForbidden:
-		return fmt.Errorf("S3 server %s denied access (%s: %v); check the credentials and the bucket's policy", server, response.Code, err)
+	case response.status == http.StatusForbidden:
+		return fmt.Errorf("S3 server %s denied access (%s); check the credentials and the bucket's policy", server, response.text)
+	default:
+		return fmt.Errorf("S3 server %s: %s", server, response.text)
 	}
-	return fmt.Errorf("S3 server %s: %v", server, err)
 }
 
 // IsEmpty implements Location.
-func (b *bucket) IsEmpty(ctx context.Context) (empty bool, err error) {
-	err = b.retry(ctx, func() error {
-		for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix, MaxKeys: 2}) {
-			// Web consoles represent an empty folder by an object with the folder's name.
-			if object.Err != nil || object.Key != b.prefix {
-				return object.Err
-			}
-		}
-		empty = ctx.Err() == nil
-		return ctx.Err()
-	})
-	return empty, b.explain(ctx, err)
+func (b *bucket) IsEmpty(ctx context.Context) (bool, error) {
+	objects, err := b.list(ctx, b.prefix, true)
+	return err == nil && len(objects) == 0, err
 }
 
 // List implements Location.
-func (b *bucket) List(ctx context.Context, folder string) (objects []Object, err error) {
-	prefix := b.prefix
+func (b *bucket) List(ctx context.Context, folder string) ([]Object, error) {
 	if folder != "" {
-		prefix += folder + "/"
+		folder += "/"
 	}
-	err = b.retry(ctx, func() error {
-		objects = nil
-		for object := range b.client.Client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix}) {
-			if object.Err != nil {
-				return object.Err
-			}
-			if name, isFolder := strings.CutSuffix(strings.TrimPrefix(object.Key, prefix), "/"); name != "" {
-				objects = append(objects, Object{Name: name, Size: object.Size, IsFolder: isFolder})
-			}
+	return b.list(ctx, b.prefix+folder, false)
+}
+
+// list returns what is directly under a prefix. With isProbe, it stops as soon as it has found something.
+func (b *bucket) list(ctx context.Context, prefix string, isProbe bool) (objects []Object, _ error) {
+	request := &s3.ListObjectsV2Input{Bucket: &b.name, Prefix: &prefix, Delimiter: new("/")}
+	if isProbe {
+		request.MaxKeys = new(int32(2))
+	}
+	add := func(key *string, size *int64) {
+		// Web consoles represent an empty folder by an object with the folder's name.
+		if name, isFolder := strings.CutSuffix(strings.TrimPrefix(aws.ToString(key), prefix), "/"); name != "" {
+			objects = append(objects, Object{Name: name, Size: aws.ToInt64(size), IsFolder: isFolder})
 		}
-		return ctx.Err()
-	})
-	slices.SortFunc(objects, func(x, y Object) int { return strings.Compare(x.Name, y.Name) }) // each page has its files first
-	return objects, b.explain(ctx, err)
+	}
+	for hasMore := true; hasMore && (!isProbe || len(objects) == 0); {
+		page, err := send(ctx, b, (*s3.Client).ListObjectsV2, request)
+		if err != nil {
+			return nil, b.explain(ctx, err)
+		}
+		hasMore, request.ContinuationToken = aws.ToBool(page.IsTruncated), page.NextContinuationToken
+		if page.IsTruncated == nil && page.Name == nil || hasMore && aws.ToString(page.NextContinuationToken) == "" {
+			return nil, b.explain(ctx, errors.New("the list of objects is incomplete; the server must support ListObjectsV2"))
+		}
+		for _, object := range page.Contents {
+			add(object.Key, object.Size)
+		}
+		for _, folder := range page.CommonPrefixes {
+			add(folder.Prefix, nil)
+		}
+	}
+	slices.SortFunc(objects, func(x, y Object) int { return strings.Compare(x.Name, y.Name) })
+	return objects, nil
 }
 
 // Create implements Location.
 func (b *bucket) Create(ctx context.Context, name string, content []byte) error {
-	var ifAbsent minio.PutObjectOptions
-	ifAbsent.SetMatchETagExcept("*")
-	err := b.putObject(ctx, name, content, ifAbsent)
-	if minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented { // the server has no conditional writes
-		err = b.putObject(ctx, name, content, minio.PutObjectOptions{})
+	err := b.putObject(ctx, name, content, new("*"))
+	if responseOf(err).status == http.StatusNotImplemented { // the server has no conditional writes
+		err = b.putObject(ctx, name, content, nil)
 	}
 	if err = b.explain(ctx, err); errors.Is(err, fs.ErrExist) {
 		// The file is ours if the request was repeated after its response was lost.
@@ -121,18 +134,19 @@ func (b *bucket) Create(ctx context.Context, name string, content []byte) error 
 	return err
 }
 
-func (b *bucket) putObject(ctx context.Context, name string, content []byte, options minio.PutObjectOptions) error {
-	options.DisableContentSha256 = true // avoids chunked signing, which not every server has
-	return b.retry(ctx, func() error {
-		_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", options)
+func (b *bucket) putObject(ctx context.Context, name string, content []byte, ifNoneMatch *string) error {
+	request := &s3.PutObjectInput{Bucket: &b.name, Key: b.key(name), ContentMD5: contentMD5(content), IfNoneMatch: ifNoneMatch}
+	return b.retry(ctx, func(client *s3.Client) error {
+		request.Body = bytes.NewReader(content)
+		_, err := client.PutObject(ctx, request)
 		return err
 	})
 }
 
 // contentMD5 lets the server detect damage in transit. Buckets with object lock require it.
-func contentMD5(content []byte) string {
+func contentMD5(content []byte) *string {
 	sum := md5.Sum(content)
-	return base64.StdEncoding.EncodeToString(sum[:])
+	return new(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
 // Put implements Location.
@@ -142,11 +156,12 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	if err == nil {
 		err = u.finish()
 	}
-	if err != nil && u.id != "" {
+	if err != nil && u.id != nil {
 		cleanup, cancel := withGrace(ctx, cleanupTimeout)
 		defer cancel()
 		// Parts that remain are not visible as an object.
-		_ = b.retry(cleanup, func() error { return b.client.AbortMultipartUpload(cleanup, b.name, b.prefix+name, u.id) })
+		request := &s3.AbortMultipartUploadInput{Bucket: &b.name, Key: b.key(name), UploadId: u.id}
+		_, _ = send(cleanup, b, (*s3.Client).AbortMultipartUpload, request)
 	}
 	return err
 }
@@ -157,9 +172,9 @@ type upload struct {
 	bucket *bucket
 	name   string
 	buffer bytes.Buffer
-	// id is empty until the first part is sent.
-	id    string
-	parts []minio.CompletePart
+	// id is nil until the first part is sent.
+	id    *string
+	parts []types.CompletedPart
 	sent  int64
 }
 
@@ -177,30 +192,31 @@ func (u *upload) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-func (u *upload) sendPart() (err error) {
+func (u *upload) sendPart() error {
 	b, content := u.bucket, u.buffer.Bytes()
 	if len(u.parts) == maxParts {
 		return fmt.Errorf("the file exceeds %d GiB, the limit for S3; back up to a directory instead", partBytes*maxParts>>30)
 	}
-	if u.id == "" {
-		err = b.retry(u.ctx, func() (err error) {
-			u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, b.prefix+u.name, minio.PutObjectOptions{})
-			return err
-		})
+	if u.id == nil {
+		created, err := send(u.ctx, b, (*s3.Client).CreateMultipartUpload, &s3.CreateMultipartUploadInput{Bucket: &b.name, Key: b.key(u.name)})
 		if err != nil {
 			return b.explain(u.ctx, err)
 		}
+		u.id = created.UploadId
 	}
-	var part minio.ObjectPart
-	options := minio.PutObjectPartOptions{Md5Base64: contentMD5(content), DisableContentSha256: true}
-	err = b.retry(u.ctx, func() (err error) {
-		part, err = b.client.PutObjectPart(u.ctx, b.name, b.prefix+u.name, u.id, len(u.parts)+1, bytes.NewReader(content), int64(len(content)), options)
+	number := new(int32(len(u.parts) + 1))
+	request := &s3.UploadPartInput{Bucket: &b.name, Key: b.key(u.name), UploadId: u.id, PartNumber: number, ContentMD5: contentMD5(content)}
+	err := b.retry(u.ctx, func(client *s3.Client) error {
+		request.Body = bytes.NewReader(content)
+		part, err := client.UploadPart(u.ctx, request)
+		if err == nil {
+			u.parts = append(u.parts, types.CompletedPart{PartNumber: number, ETag: part.ETag})
+		}
 		return err
 	})
 	if err != nil {
 		return b.explain(u.ctx, err)
 	}
-	u.parts = append(u.parts, minio.CompletePart{PartNumber: part.PartNumber, ETag: part.ETag})
 	u.sent += int64(len(content))
 	u.buffer.Reset()
 	return nil
@@ -208,8 +224,8 @@ func (u *upload) sendPart() (err error) {
 
 func (u *upload) finish() error {
 	b := u.bucket
-	if u.id == "" {
-		return b.explain(u.ctx, b.putObject(u.ctx, u.name, u.buffer.Bytes(), minio.PutObjectOptions{}))
+	if u.id == nil {
+		return b.explain(u.ctx, b.putObject(u.ctx, u.name, u.buffer.Bytes(), nil))
 	}
 	if err := u.sendPart(); err != nil {
 		return err
@@ -219,14 +235,19 @@ func (u *upload) finish() error {
 
 // complete joins the parts. If the response to an earlier attempt was lost, the upload is gone and the object exists. Callers do not
 // write large objects of the same name concurrently.
-func (u *upload) complete() error {
+func (u *upload) complete(client *s3.Client) error {
 	b := u.bucket
-	_, err := b.client.CompleteMultipartUpload(u.ctx, b.name, b.prefix+u.name, u.id, u.parts, minio.PutObjectOptions{})
-	if minio.ToErrorResponse(err).Code != minio.NoSuchUpload {
+	joined, err := client.CompleteMultipartUpload(u.ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: &b.name, Key: b.key(u.name), UploadId: u.id, MultipartUpload: &types.CompletedMultipartUpload{Parts: u.parts},
+	})
+	if err == nil && joined.Bucket == nil && joined.ETag == nil {
+		return io.ErrUnexpectedEOF // the status is sent before the result is known
+	}
+	if responseOf(err).code != "NoSuchUpload" {
 		return err
 	}
-	object, statErr := b.client.StatObject(u.ctx, b.name, b.prefix+u.name, minio.StatObjectOptions{})
-	if isTemporary(statErr) || statErr == nil && object.Size == u.sent {
+	object, statErr := client.HeadObject(u.ctx, &s3.HeadObjectInput{Bucket: &b.name, Key: b.key(u.name)})
+	if isTemporary(statErr) || statErr == nil && aws.ToInt64(object.ContentLength) == u.sent {
 		return statErr
 	}
 	return err
@@ -260,19 +281,19 @@ func (d *download) start() (io.ReadCloser, error) {
 	return d, nil
 }
 
-func (d *download) request() error {
-	var options minio.GetObjectOptions
+func (d *download) request(client *s3.Client) error {
+	request := &s3.GetObjectInput{Bucket: &d.bucket.name, Key: d.bucket.key(d.name)}
 	if d.offset > 0 || d.last != "" {
-		options.Set("Range", fmt.Sprintf("bytes=%d-%s", d.offset, d.last))
+		request.Range = new(fmt.Sprintf("bytes=%d-%s", d.offset, d.last))
 	}
-	body, _, _, err := d.bucket.client.GetObject(d.ctx, d.bucket.name, d.bucket.prefix+d.name, options)
-	if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable { // the object ends before the offset
-		body, err = http.NoBody, nil
-	}
-	if err != nil {
+	switch object, err := client.GetObject(d.ctx, request); {
+	case err == nil:
+		d.body = object.Body
+	case responseOf(err).status == http.StatusRequestedRangeNotSatisfiable: // the object ends before the offset
+		d.body = http.NoBody
+	default:
 		return err
 	}
-	d.body = body
 	return nil
 }
 
@@ -280,9 +301,9 @@ func (d *download) request() error {
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.body.Read(p)
 	if n == 0 && err != nil && err != io.EOF {
-		failed := d.bucket.retry(d.ctx, func() error {
+		failed := d.bucket.retry(d.ctx, func(client *s3.Client) error {
 			_ = d.body.Close() // it has already failed
-			if err := d.request(); err != nil {
+			if err := d.request(client); err != nil {
 				return err
 			}
 			if n, err = d.body.Read(p); n > 0 || err == io.EOF {
@@ -306,7 +327,7 @@ func (d *download) Close() error { return d.body.Close() }
 
 // Remove implements Location.
 func (b *bucket) Remove(ctx context.Context, name string) error {
-	err := b.retry(ctx, func() error { return b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{}) })
+	_, err := send(ctx, b, (*s3.Client).DeleteObject, &s3.DeleteObjectInput{Bucket: &b.name, Key: b.key(name)})
 	if err := b.explain(ctx, err); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

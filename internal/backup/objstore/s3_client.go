@@ -1,19 +1,26 @@
 package objstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"crypto/x509"
+	"encoding/xml"
 	"errors"
-	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go/middleware"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
 const (
@@ -38,34 +45,114 @@ type S3Options struct {
 	Warn func(format string, args ...any)
 }
 
-func newS3Client(options S3Options) (minio.Core, error) {
+// s3Client holds the SDK's client for one bucket.
+type s3Client struct {
+	// server is the endpoint, for messages.
+	server string
+	// initial is for the configured region. located is for the bucket's, and is nil until that is known.
+	initial *s3.Client
+	located atomic.Pointer[s3.Client]
+}
+
+// virtualHosts matches the servers that expect the bucket in the host's name. All others get it in the path.
+var virtualHosts = regexp.MustCompile(`^s3[.-].*amazonaws\.com(\.cn)?$|\.aliyuncs\.com$`)
+
+func newS3Client(options S3Options) (*s3Client, error) {
 	digest := digestAWSFiles()
 	settings, err := loadAWSSettings(options)
 	if err != nil {
-		return minio.Core{}, err
+		return nil, err
 	}
 	endpoint, err := parseEndpoint(cmp.Or(options.Endpoint, settings.endpoint()))
 	if err != nil {
-		return minio.Core{}, err
-	}
-	secure := endpoint.Scheme == "https"
-	transport, err := newTransport(secure, settings.authorities())
-	if err != nil {
-		return minio.Core{}, err
+		return nil, err
 	}
 	provider, err := settings.credentials(options, digest)
 	if err != nil {
-		return minio.Core{}, err
+		return nil, err
 	}
-	client, err := minio.New(endpoint.Host, &minio.Options{
-		Creds: credentials.New(provider), Secure: secure, Region: options.Region, Transport: transport,
-		MaxRetries: 2, // enough to correct the region; bucket.retry waits through outages
+	o := s3.Options{
+		Region: settings.config.Region, Credentials: provider, HTTPClient: newHTTPClient(settings.authorities()), Retryer: aws.NopRetryer{},
+		// Not every server has the newer checksums or "Expect: 100-continue".
+		RequestChecksumCalculation:   aws.RequestChecksumCalculationWhenRequired,
+		ResponseChecksumValidation:   aws.ResponseChecksumValidationWhenRequired,
+		ContinueHeaderThresholdBytes: -1,
+	}
+	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
+		return stack.Finalize.Insert(middleware.FinalizeMiddlewareFunc("portable", makePortable), "Signing", middleware.Before)
 	})
-	if err != nil {
-		return minio.Core{}, fmt.Errorf("S3 endpoint: %w", err)
+	c := &s3Client{server: endpoint.Scheme + "://" + endpoint.Host}
+	if strings.HasSuffix(c.server, "://s3.amazonaws.com") {
+		o.EndpointOptions = settings.amazonEndpoints()
+		o.EndpointOptions.DisableHTTPS = endpoint.Scheme == "http"
+	} else {
+		o.BaseEndpoint, o.UsePathStyle = &c.server, !virtualHosts.MatchString(endpoint.Hostname())
 	}
-	client.SetS3EnableDualstack(settings.dualStack())
-	return minio.Core{Client: client}, nil
+	c.initial = s3.New(o)
+	if options.Region != "" {
+		c.located.Store(c.initial)
+	}
+	return c, nil
+}
+
+// makePortable removes two additions of the SDK that Amazon S3 does not need, and that other servers and proxies refuse or rewrite.
+func makePortable(ctx context.Context, in middleware.FinalizeInput, next middleware.FinalizeHandler) (
+	middleware.FinalizeOutput, middleware.Metadata, error,
+) {
+	request := in.Request.(*smithyhttp.Request)
+	query := request.URL.Query()
+	query.Del("x-id")
+	request.URL.RawQuery = query.Encode()
+	request.Header.Del("Accept-Encoding")
+	return next.HandleFinalize(ctx, in)
+}
+
+// inRegionOf returns the client for a bucket's region, which it asks the server for if necessary.
+func (c *s3Client) inRegionOf(ctx context.Context, bucket string) (*s3.Client, error) {
+	if client := c.located.Load(); client != nil {
+		return client, nil
+	}
+	o := c.initial.Options()
+	responses := &regionRecorder{next: o.HTTPClient}
+	record := func(o *s3.Options) { o.HTTPClient = responses }
+	location, err := c.initial.GetBucketLocation(ctx, &s3.GetBucketLocationInput{Bucket: &bucket}, record)
+	switch r := responseOf(err); {
+	case err == nil && location.LocationConstraint == "EU":
+		responses.region = "eu-west-1"
+	case err == nil:
+		responses.region = cmp.Or(strings.TrimSpace(string(location.LocationConstraint)), "us-east-1")
+	case responses.region != "":
+	case r.code == "AccessDenied", r.status == http.StatusNotImplemented, r.status == http.StatusBadRequest:
+		// Amazon S3 names the region in every response to this request, even in a refusal.
+		if _, err := c.initial.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: &bucket}, record); isTemporary(err) || ctx.Err() != nil {
+			return nil, cmp.Or(ctx.Err(), err)
+		}
+	default:
+		return nil, err
+	}
+	o.Region = cmp.Or(responses.region, o.Region)
+	c.located.Store(s3.New(o))
+	return c.located.Load(), nil
+}
+
+// regionRecorder notes the region that a response names. The SDK drops it from errors.
+type regionRecorder struct {
+	next   s3.HTTPClient
+	region string
+}
+
+// Do implements s3.HTTPClient.
+func (r *regionRecorder) Do(request *http.Request) (*http.Response, error) {
+	res, err := r.next.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
+	var refusal struct{ Region string }
+	_ = xml.Unmarshal(body, &refusal) // the SDK reports a malformed body
+	r.region, res.Body = cmp.Or(res.Header.Get("X-Amz-Bucket-Region"), refusal.Region), io.NopCloser(bytes.NewReader(body))
+	return res, err
 }
 
 // parseEndpoint does not quote the text in its error, because it may contain a password.
@@ -80,15 +167,12 @@ func parseEndpoint(text string) (*url.URL, error) {
 	return u, nil
 }
 
-func newTransport(secure bool, authorities *x509.CertPool) (*http.Transport, error) {
-	transport, err := minio.DefaultTransport(secure)
-	if err != nil {
-		return nil, err
+// newHTTPClient returns a client for HTTP/1, which stallConn needs. It follows no redirects.
+func newHTTPClient(authorities *x509.CertPool) *http.Client {
+	transport := &http.Transport{
+		Proxy: proxyFor, TLSClientConfig: &tls.Config{RootCAs: authorities}, DisableCompression: true, MaxIdleConnsPerHost: 16,
+		TLSHandshakeTimeout: dialTimeout, ResponseHeaderTimeout: time.Minute, IdleConnTimeout: time.Minute,
 	}
-	if secure && authorities != nil {
-		transport.TLSClientConfig.RootCAs = authorities
-	}
-	transport.Proxy = proxyFor
 	transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
 		if err != nil {
@@ -96,7 +180,7 @@ func newTransport(secure bool, authorities *x509.CertPool) (*http.Transport, err
 		}
 		return stallConn{conn}, nil
 	}
-	return transport, nil
+	return &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
 // stallConn enforces stallTimeout. A write also extends the deadline of the read that is waiting for the response.

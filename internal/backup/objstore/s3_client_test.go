@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 )
 
 // isolateCredentials hides the machine's AWS and proxy settings, and points both metadata services and STS at a local server, so that
@@ -53,20 +52,52 @@ func serveCredentials(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// presign returns the address that a request would go to and the access key that would sign it, or an error in place of both. It
+// roundTripper takes the place of the network.
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// bucketBehind returns a bucket whose requests to S3 go to transport.
+func bucketBehind(options S3Options, transport http.RoundTripper) (*bucket, error) {
+	location, err := ParseLocation("s3://backups", options)
+	if err != nil {
+		return nil, err
+	}
+	b := location.(*bucket)
+	b.client.initial.Options().HTTPClient.(*http.Client).Transport = transport
+	return b, nil
+}
+
+// signer returns the access key and the region with which a request is signed.
+func signer(r *http.Request) (accessKey, region string) {
+	_, credential, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
+	parts := strings.Split(credential, "/")
+	return parts[0], parts[2]
+}
+
+// destination returns the host that a request would go to and the access key that would sign it, or an error in place of both. It
 // sends nothing to S3.
-func presign(t *testing.T, options S3Options) (host, accessKey string) {
+func destination(t *testing.T, options S3Options) (host, accessKey string) {
 	options.Region = "us-west-2"
-	client, err := newS3Client(options)
+	b, err := bucketBehind(options, roundTripper(func(r *http.Request) (*http.Response, error) {
+		host = r.URL.Host
+		accessKey, _ = signer(r)
+		return s3Response(http.StatusNoContent, ""), nil
+	}))
+	if err == nil {
+		err = b.Remove(t.Context(), "file")
+	}
 	if err != nil {
 		return err.Error(), err.Error()
 	}
-	u, err := client.PresignedGetObject(t.Context(), "backups", "file", time.Minute, nil)
-	if err != nil {
-		return err.Error(), err.Error()
-	}
-	accessKey, _, _ = strings.Cut(u.Query().Get("X-Amz-Credential"), "/")
-	return u.Host, accessKey
+	return host, accessKey
+}
+
+// useAccessKey is isolateCredentials with an access key in the environment.
+func useAccessKey(t *testing.T) {
+	isolateCredentials(t)
+	t.Setenv("AWS_ACCESS_KEY_ID", "environment")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "s")
 }
 
 const profileKeys = "aws_access_key_id=file\naws_secret_access_key=s\n"
@@ -82,7 +113,7 @@ func TestProfilesResolveAsInTheAWSCLI(t *testing.T) {
 		role + "web_identity_token_file=" + saveFile(t, "token"):     "AssumeRoleWithWebIdentity",
 	} {
 		t.Setenv("AWS_CONFIG_FILE", saveFile(t, "[profile backup]\n"+profile))
-		if _, got := presign(t, S3Options{Profile: "backup"}); got != want {
+		if _, got := destination(t, S3Options{Profile: "backup"}); got != want {
 			t.Errorf("%q: the access key is %q, want %q", profile, got, want)
 		}
 	}
@@ -97,7 +128,7 @@ func TestWebIdentityFollowsTheProxyVariables(t *testing.T) {
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", saveFile(t, "token"))
 	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/backup")
 	for _, useRole := range []bool{false, true} {
-		if _, got := presign(t, S3Options{UseRole: useRole}); got != "AssumeRoleWithWebIdentity by proxy" {
+		if _, got := destination(t, S3Options{UseRole: useRole}); got != "AssumeRoleWithWebIdentity by proxy" {
 			t.Errorf("UseRole %t: the access key is %q", useRole, got)
 		}
 	}
@@ -110,6 +141,11 @@ func TestAWSSettingsChooseTheEndpoint(t *testing.T) {
 		{"AWS_USE_DUALSTACK_ENDPOINT=false", "use_dualstack_endpoint=true", "backups.s3.us-west-2.amazonaws.com"},
 		{"AWS_USE_FIPS_ENDPOINT=true", "", "backups.s3-fips.dualstack.us-west-2.amazonaws.com"},
 		{"", "endpoint_url=http://127.0.0.1:1", "127.0.0.1:1"},
+		{"AWS_USE_FIPS_ENDPOINT=true", "endpoint_url=storage.test", "storage.test"},
+		{"AWS_IGNORE_CONFIGURED_ENDPOINT_URLS=true", "endpoint_url=storage.test", "backups.s3.dualstack.us-west-2.amazonaws.com"},
+		{"", "endpoint_url=s3.amazonaws.com", "backups.s3.dualstack.us-west-2.amazonaws.com"},
+		{"", "endpoint_url=s3-fips.us-west-2.amazonaws.com", "backups.s3-fips.us-west-2.amazonaws.com"},
+		{"", "endpoint_url=minio.us-west-2.elb.amazonaws.com", "minio.us-west-2.elb.amazonaws.com"},
 		{"", "services=own\n[services own]\ns3 =\n  endpoint_url = http://127.0.0.1:2", "127.0.0.1:2"},
 		{"AWS_ENDPOINT_URL=http://127.0.0.1:3", "endpoint_url=http://127.0.0.1:1", "127.0.0.1:3"},
 	} {
@@ -119,7 +155,7 @@ func TestAWSSettingsChooseTheEndpoint(t *testing.T) {
 		if name, value, ok := strings.Cut(c.variable, "="); ok {
 			t.Setenv(name, value)
 		}
-		if got, _ := presign(t, S3Options{}); got != c.want {
+		if got, _ := destination(t, S3Options{}); got != c.want {
 			t.Errorf("%+v: the host is %s", c, got)
 		}
 	}
@@ -129,7 +165,7 @@ func TestARoleIsOnlyLookedUpOnRequest(t *testing.T) {
 	roleRequests := isolateCredentials(t)
 	want := func(options S3Options, prefix string, requests int32) {
 		t.Helper()
-		if _, got := presign(t, options); !strings.HasPrefix(got, prefix) || roleRequests.Load() != requests {
+		if _, got := destination(t, options); !strings.HasPrefix(got, prefix) || roleRequests.Load() != requests {
 			t.Errorf("%+v: %q after %d requests for a role, want %q after %d", options, got, roleRequests.Load(), prefix, requests)
 		}
 	}
@@ -149,6 +185,57 @@ func TestARoleIsOnlyLookedUpOnRequest(t *testing.T) {
 	want(S3Options{Profile: "empty"}, "no S3 credentials", 4)
 }
 
+func TestAContainerRoleSendsItsToken(t *testing.T) {
+	useAccessKey(t)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Path = r.Header.Get("Authorization")
+		serveCredentials(w, r)
+	}))
+	defer server.Close()
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", server.URL)
+	for _, c := range [][3]string{
+		{"AWS_CONTAINER_AUTHORIZATION_TOKEN", "variable", "variable"},
+		{"AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", saveFile(t, "file\n"), "file"},
+	} {
+		t.Setenv(c[0], c[1])
+		if _, got := destination(t, S3Options{UseRole: true}); got != c[2] {
+			t.Errorf("%s: the access key is %q", c[0], got)
+		}
+	}
+	// ParseLocation does not connect.
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://role.invalid/")
+	if _, err := ParseLocation("s3://backups", S3Options{UseRole: true}); !strings.Contains(fmt.Sprint(err), "must use HTTPS") {
+		t.Errorf("a remote address without TLS: %v", err)
+	}
+}
+
+func TestTheServerIsAskedOnceForTheRegion(t *testing.T) {
+	useAccessKey(t)
+	withHeader := s3Response(http.StatusMovedPermanently, "")
+	withHeader.Header.Set("X-Amz-Bucket-Region", "ap-east-1")
+	for want, responses := range map[string][]*http.Response{
+		"eu-north-1": {s3Response(http.StatusOK, `<?xml version="1.0"?><LocationConstraint>eu-north-1</LocationConstraint>`)},
+		"eu-west-1":  {s3Response(http.StatusOK, "<LocationConstraint>EU</LocationConstraint>")},
+		"garage":     {s3Response(http.StatusBadRequest, "<Error><Code>AuthorizationHeaderMalformed</Code><Region>garage</Region></Error>")},
+		"ap-east-1":  {s3Error(http.StatusForbidden, "AccessDenied"), withHeader},
+		"us-east-1":  {s3Error(http.StatusNotImplemented, "NotImplemented"), s3Response(http.StatusOK, "")},
+	} {
+		b, err := bucketBehind(S3Options{}, roundTripper(func(r *http.Request) (res *http.Response, _ error) {
+			if r.Method != http.MethodDelete {
+				res, responses = responses[0], responses[1:]
+				return res, nil
+			}
+			if _, region := signer(r); region != want || !strings.Contains(r.URL.Host, want) {
+				t.Errorf("a request for %s is signed for %s, want %s", r.URL.Host, region, want)
+			}
+			return s3Response(http.StatusNoContent, ""), nil
+		}))
+		must(t, err)
+		must(t, b.Remove(t.Context(), "a"))
+		must(t, b.Remove(t.Context(), "b"))
+	}
+}
+
 func TestBadLocationsAreRefused(t *testing.T) {
 	isolateCredentials(t)
 	for _, c := range []struct{ location, endpoint, want string }{
@@ -156,6 +243,7 @@ func TestBadLocationsAreRefused(t *testing.T) {
 		{"s3:/bucket/prefix", "", "neither a directory nor"},
 		{"s3://", "", "not a bucket name"},
 		{"s3://127.0.0.1:9000/bucket", "", "not a bucket name"},
+		{"s3://127.0.0.1/bucket", "", "not a bucket name"},
 		{"s3://bucket", "http://127.0.0.1:9000/bucket", "without a bucket"},
 		{"s3://bucket", "http://user:hunter2@127.0.0.1:9000", "without a bucket, path or credentials"},
 	} {

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
@@ -31,7 +32,10 @@ func (r *renewingCredentials) Retrieve(ctx context.Context) (aws.Credentials, er
 	if err != nil {
 		return aws.Credentials{}, err
 	}
-	return provider.Retrieve(ctx)
+	found, err := provider.Retrieve(ctx)
+	// The S3 client caches credentials until they expire, but the files must be checked for every request.
+	found.CanExpire, found.Expires = true, time.Time{}
+	return found, err
 }
 
 // provider keeps the previous credentials while the files have none, as they may in the middle of a renewal.

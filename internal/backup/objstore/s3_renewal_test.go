@@ -14,8 +14,7 @@ import (
 func bucketOfKeys(t *testing.T, options S3Options) (accessKey func() string) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
-		_, credential, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
-		key, _, _ := strings.Cut(credential, "/")
+		key, _ := signer(r)
 		fmt.Fprint(w, key)
 	}))
 	t.Cleanup(server.Close)

@@ -13,9 +13,6 @@ import (
 	"testing/iotest"
 	"testing/synctest"
 	"time"
-
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
 // memoryS3 is an S3 server for one object, without a network. fault sees every request and decides whether to serve it.
@@ -47,6 +44,11 @@ func (s *memoryS3) RoundTrip(r *http.Request) (*http.Response, error) {
 			operation += " " + parameter
 		}
 	}
+	for _, unportable := range []string{"X-Amz-Checksum", "X-Amz-Trailer", "Expect", "Accept-Encoding", "x-id"} {
+		if strings.Contains(fmt.Sprint(r.URL, r.Header), unportable) {
+			return s3Error(http.StatusBadRequest, unportable), nil
+		}
+	}
 	return s.fault(operation, func() *http.Response { return s.serve(operation, r) })
 }
 
@@ -59,23 +61,31 @@ func (s *memoryS3) serve(operation string, r *http.Request) *http.Response {
 		s.parts = append(s.parts, part...)
 	case "POST uploadId":
 		if s.parts == nil {
-			return s3Error(http.StatusNotFound, minio.NoSuchUpload)
+			return s3Error(http.StatusNotFound, "NoSuchUpload")
 		}
 		s.object, s.parts = s.parts, nil
 		return s3Response(http.StatusOK, "<Result><Bucket>backups</Bucket></Result>")
-	case "GET", "HEAD":
+	case "GET location":
+		return s3Response(http.StatusOK, "<LocationConstraint/>")
+	case "GET list-type":
+		return s3Response(http.StatusOK, "<Result><IsTruncated>false</IsTruncated></Result>")
+	case "GET":
 		return s3Response(http.StatusOK, string(s.object))
+	case "HEAD":
+		res := s3Response(http.StatusOK, string(s.object))
+		res.Body = http.NoBody
+		return res
 	case "DELETE", "DELETE uploadId":
 		return s3Response(http.StatusNoContent, "")
 	}
-	return s3Response(http.StatusOK, "<Result/>")
+	return s3Response(http.StatusOK, "")
 }
 
 // useFaultyBucket makes every kind of request that a backup does, and returns the first error.
 func useFaultyBucket(ctx context.Context, t *testing.T, fault s3Fault) error {
-	client, err := minio.NewCore("127.0.0.1", &minio.Options{Creds: credentials.NewStaticV4("a", "b", ""), Transport: &memoryS3{fault: fault}})
+	b, err := bucketBehind(S3Options{Endpoint: "127.0.0.1"}, &memoryS3{fault: fault})
 	must(t, err)
-	b, content := &bucket{client: *client, name: "backups"}, make([]byte, partBytes+1)
+	content := make([]byte, partBytes+1)
 	if _, err := b.IsEmpty(ctx); err != nil {
 		return err
 	}
@@ -101,14 +111,17 @@ func cutResponse() (*http.Response, error) {
 }
 
 func TestEveryS3RequestOutlastsAnOutage(t *testing.T) {
+	useAccessKey(t)
 	for name, c := range map[string]struct {
 		only string
 		fail func() (*http.Response, error)
 	}{
-		"503":             {"", func() (*http.Response, error) { return s3Response(http.StatusServiceUnavailable, ""), nil }},
-		"no response":     {"", func() (*http.Response, error) { return nil, io.EOF }},
-		"cut download":    {"GET", cutResponse},
-		"error after 200": {"POST uploadId", func() (*http.Response, error) { return s3Error(http.StatusOK, "InternalError"), nil }},
+		"503":               {"", func() (*http.Response, error) { return s3Response(http.StatusServiceUnavailable, ""), nil }},
+		"no response":       {"", func() (*http.Response, error) { return nil, io.EOF }},
+		"cut download":      {"GET", cutResponse},
+		"cut list":          {"GET list-type", func() (*http.Response, error) { return s3Response(http.StatusOK, "<Result><Name>b</Name><Con"), nil }},
+		"nothing after 200": {"POST uploadId", func() (*http.Response, error) { return s3Response(http.StatusOK, ""), nil }},
+		"error after 200":   {"POST uploadId", func() (*http.Response, error) { return s3Error(http.StatusOK, "InternalError"), nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -133,11 +146,12 @@ func TestEveryS3RequestOutlastsAnOutage(t *testing.T) {
 }
 
 func TestAnUploadWhoseLastResponseIsLostSucceedsOnlyIfItIsStored(t *testing.T) {
+	useAccessKey(t)
 	for _, stored := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			err := useFaultyBucket(t.Context(), t, func(operation string, serve func() *http.Response) (*http.Response, error) {
 				if operation == "POST uploadId" && !stored {
-					return s3Error(http.StatusNotFound, minio.NoSuchUpload), nil
+					return s3Error(http.StatusNotFound, "NoSuchUpload"), nil
 				}
 				res := serve()
 				if operation == "POST uploadId" && res.StatusCode == http.StatusOK {
@@ -145,14 +159,36 @@ func TestAnUploadWhoseLastResponseIsLostSucceedsOnlyIfItIsStored(t *testing.T) {
 				}
 				return res, nil
 			})
-			if stored && err != nil || !stored && !strings.Contains(fmt.Sprint(err), minio.NoSuchUpload) {
+			if stored && err != nil || !stored && !strings.Contains(fmt.Sprint(err), "NoSuchUpload") {
 				t.Errorf("stored %t: %v", stored, err)
 			}
 		})
 	}
 }
 
+func TestAListIsCompleteOrFails(t *testing.T) {
+	useAccessKey(t)
+	const first = "<R><IsTruncated>true</IsTruncated><Contents><Key>c</Key><Size>3</Size></Contents>"
+	const second = "<R><IsTruncated>false</IsTruncated><CommonPrefixes><Prefix>a/</Prefix></CommonPrefixes></R>"
+	for page, want := range map[string]string{
+		first + "<NextContinuationToken>a+b c</NextContinuationToken></R>": "[{a 0 true} {c 3 false}] <nil>",
+		first + "</R>": "incomplete", "": "incomplete", "<html></html>": "incomplete",
+	} {
+		b, err := bucketBehind(S3Options{Region: "us-west-2"}, roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Query().Get("continuation-token") == "a+b c" {
+				return s3Response(http.StatusOK, second), nil
+			}
+			return s3Response(http.StatusOK, page), nil
+		}))
+		must(t, err)
+		if got := fmt.Sprint(b.List(t.Context(), "")); !strings.Contains(got, want) {
+			t.Errorf("%q is listed as %s", page, got)
+		}
+	}
+}
+
 func TestS3RetriesEnd(t *testing.T) {
+	useAccessKey(t)
 	for name, c := range map[string]struct {
 		status        int
 		timeout, most time.Duration

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"os"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -18,8 +20,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
 	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/net/http/httpproxy"
 )
 
@@ -59,12 +61,20 @@ func loadAWSSettings(options S3Options) (s awsSettings, err error) {
 // renewEarly keeps temporary credentials from expiring during a request.
 func renewEarly(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = time.Minute }
 
+const ecsEndpoint = "http://169.254.170.2"
+
 // metadataIPv6 holds the IPv6 addresses of the metadata services. Their IPv4 addresses are link-local.
 var metadataIPv6 = netip.MustParsePrefix("fd00:ec2::/64")
 
+// isLocal reports whether a host is this machine or one of its metadata services.
+func isLocal(host string) bool {
+	ip, _ := netip.ParseAddr(host)
+	return host == "localhost" || ip.IsLoopback() || ip.IsLinkLocalUnicast() || metadataIPv6.Contains(ip)
+}
+
 // proxyFor follows the proxy variables, except for metadata services, where a proxy would respond with its own role.
 func proxyFor(r *http.Request) (*url.URL, error) {
-	if ip, err := netip.ParseAddr(r.URL.Hostname()); err == nil && (ip.IsLinkLocalUnicast() || metadataIPv6.Contains(ip)) {
+	if isLocal(r.URL.Hostname()) {
 		return nil, nil
 	}
 	// http.ProxyFromEnvironment does not see HTTPS_PROXY in a process that has started a node; see package control.
@@ -76,9 +86,12 @@ func (s awsSettings) authorities() *x509.CertPool {
 	return s.config.HTTPClient.(*awshttp.BuildableClient).GetTransport().TLSClientConfig.RootCAs
 }
 
-// dualStack is on unless it is turned off, because those endpoints work over both IPv4 and IPv6.
-func (s awsSettings) dualStack() bool {
-	return cmp.Or(s.env.UseDualStackEndpoint, s.profile.UseDualStackEndpoint) != aws.DualStackEndpointStateDisabled
+// amazonEndpoints selects among Amazon's endpoints. Dual-stack is on unless it is turned off, because it works over IPv4 and IPv6.
+func (s awsSettings) amazonEndpoints() s3.EndpointResolverOptions {
+	return s3.EndpointResolverOptions{
+		UseDualStackEndpoint: cmp.Or(s.env.UseDualStackEndpoint, s.profile.UseDualStackEndpoint, aws.DualStackEndpointStateEnabled),
+		UseFIPSEndpoint:      cmp.Or(s.env.UseFIPSEndpoint, s.profile.UseFIPSEndpoint),
+	}
 }
 
 // endpoint returns the configured address of S3, or Amazon's.
@@ -86,26 +99,21 @@ func (s awsSettings) endpoint() string {
 	// These two only look up a variable or a map, and never fail.
 	inEnv, _, _ := s.env.GetServiceBaseEndpoint(context.Background(), "S3")
 	inProfile, _, _ := s.profile.GetServiceBaseEndpoint(context.Background(), "S3")
-	configured := cmp.Or(inEnv, s.env.BaseEndpoint, inProfile, s.profile.BaseEndpoint)
-	switch {
-	case configured != "" && !aws.ToBool(cmp.Or(s.env.IgnoreConfiguredEndpoints, s.profile.IgnoreConfiguredEndpoints)):
-		return configured
-	case cmp.Or(s.env.UseFIPSEndpoint, s.profile.UseFIPSEndpoint) != aws.FIPSEndpointStateEnabled:
+	if aws.ToBool(cmp.Or(s.env.IgnoreConfiguredEndpoints, s.profile.IgnoreConfiguredEndpoints)) {
 		return amazonEndpoint
-	case s.dualStack():
-		return "s3-fips.dualstack." + s.config.Region + ".amazonaws.com"
 	}
-	return "s3-fips." + s.config.Region + ".amazonaws.com"
+	return cmp.Or(inEnv, s.env.BaseEndpoint, inProfile, s.profile.BaseEndpoint, amazonEndpoint)
 }
 
 // credentials returns the first source in the order of the AWS CLI, but does not fall back to a metadata service.
 // digest is that of the files before s was loaded.
-func (s awsSettings) credentials(options S3Options, digest string) (credentials.Provider, error) {
+func (s awsSettings) credentials(options S3Options, digest string) (aws.CredentialsProvider, error) {
 	if options.UseRole {
-		return s.role(), nil
+		provider, err := s.role()
+		return aws.NewCredentialsCache(provider, renewEarly), err
 	}
 	if s.hasCredentials() {
-		return cachedCredentials{&renewingCredentials{options: options, digest: digest, current: s.config.Credentials}}, nil
+		return &renewingCredentials{options: options, digest: digest, current: s.config.Credentials}, nil
 	}
 	return nil, errors.New("no S3 credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, configure a profile in ~/.aws, " +
 		"or give --s3-use-role for the role of this instance or container")
@@ -123,41 +131,32 @@ func (s awsSettings) hasCredentials() bool {
 }
 
 // role returns the role of the pod, container or instance even if there is an access key, which the SDK's chain would prefer.
-func (s awsSettings) role() credentials.Provider {
-	var provider aws.CredentialsProvider
+func (s awsSettings) role() (aws.CredentialsProvider, error) {
 	switch {
 	case s.env.WebIdentityTokenFilePath != "":
-		provider = stscreds.NewWebIdentityRoleProvider(sts.NewFromConfig(s.config), s.env.RoleARN,
+		return stscreds.NewWebIdentityRoleProvider(sts.NewFromConfig(s.config), s.env.RoleARN,
 			stscreds.IdentityTokenFile(s.env.WebIdentityTokenFilePath),
-			func(o *stscreds.WebIdentityRoleOptions) { o.RoleSessionName = s.env.RoleSessionName })
-	case s.env.ContainerCredentialsRelativePath != "" || s.env.ContainerCredentialsEndpoint != "":
-		// The SDK interprets these variables only within its chain.
-		return &credentials.IAM{Client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: dialTimeout}}
-	default:
-		provider = ec2rolecreds.New(func(o *ec2rolecreds.Options) { o.Client = imds.NewFromConfig(s.config) })
+			func(o *stscreds.WebIdentityRoleOptions) { o.RoleSessionName = s.env.RoleSessionName }), nil
+	case s.env.ContainerCredentialsRelativePath != "":
+		return s.containerRole(ecsEndpoint + s.env.ContainerCredentialsRelativePath)
+	case s.env.ContainerCredentialsEndpoint != "":
+		return s.containerRole(s.env.ContainerCredentialsEndpoint)
 	}
-	return cachedCredentials{aws.NewCredentialsCache(provider, renewEarly)}
+	return ec2rolecreds.New(func(o *ec2rolecreds.Options) { o.Client = imds.NewFromConfig(s.config) }), nil
 }
 
-// cachedCredentials adapts a credentials cache of the AWS SDK to the S3 client.
-type cachedCredentials struct{ cache aws.CredentialsProvider }
-
-// RetrieveWithCredContext implements credentials.Provider.
-func (c cachedCredentials) RetrieveWithCredContext(caller *credentials.CredContext) (credentials.Value, error) {
-	ctx := context.Background()
-	if caller != nil && caller.Context != nil {
-		ctx = caller.Context
+// containerRole interprets the variables of ECS and EKS, which the SDK does only within its chain.
+func (s awsSettings) containerRole(endpoint string) (aws.CredentialsProvider, error) {
+	if u, err := url.Parse(endpoint); err != nil || u.Scheme != "https" && !isLocal(u.Hostname()) {
+		return nil, errors.New("no S3 credentials: AWS_CONTAINER_CREDENTIALS_FULL_URI must use HTTPS, or a loopback or link-local address")
 	}
-	found, err := c.cache.Retrieve(ctx)
-	return credentials.Value{
-		AccessKeyID: found.AccessKeyID, SecretAccessKey: found.SecretAccessKey, SessionToken: found.SessionToken, SignerType: credentials.SignatureV4,
-	}, err
+	return endpointcreds.New(endpoint, func(o *endpointcreds.Options) {
+		o.HTTPClient, o.AuthorizationToken = s.config.HTTPClient, s.env.ContainerAuthorizationToken
+		if file := os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"); file != "" {
+			o.AuthorizationTokenProvider = endpointcreds.TokenProviderFunc(func() (string, error) {
+				token, err := os.ReadFile(file)
+				return strings.TrimSpace(string(token)), err
+			})
+		}
+	}), nil
 }
-
-// Retrieve implements credentials.Provider.
-func (c cachedCredentials) Retrieve() (credentials.Value, error) {
-	return c.RetrieveWithCredContext(nil)
-}
-
-// IsExpired implements credentials.Provider. It leaves the decision to the cache.
-func (cachedCredentials) IsExpired() bool { return true }

@@ -10,8 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	"github.com/carillon-scheduler/carillon/internal/launch"
@@ -21,7 +22,7 @@ const user, password = "carillon", "carillon-test-password"
 
 // Server is a running MinIO with the bucket "backups".
 type Server struct {
-	Client  minio.Core
+	Client  *s3.Client
 	process *launch.Process
 }
 
@@ -31,10 +32,10 @@ func Start(dir string) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	client, err := minio.NewCore(address, &minio.Options{Creds: credentials.NewStaticV4(user, password, ""), MaxRetries: 1})
-	if err != nil {
-		return nil, err
-	}
+	client := s3.New(s3.Options{
+		BaseEndpoint: new("http://" + address), UsePathStyle: true, Region: "us-east-1", Retryer: aws.NopRetryer{},
+		Credentials: credentials.NewStaticCredentialsProvider(user, password, ""),
+	})
 	cmd := exec.Command("minio", "server", "--address", address, "--quiet", filepath.Join(dir, "minio"))
 	cmd.Env = []string{
 		"HOME=" + dir, "MINIO_ROOT_USER=" + user, "MINIO_ROOT_PASSWORD=" + password,
@@ -44,8 +45,11 @@ func Start(dir string) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w; these tests need MinIO, such as conda-forge's minio-server", err)
 	}
-	s := &Server{*client, p}
-	makeBucket := func(ctx context.Context) error { return client.MakeBucket(ctx, "backups", minio.MakeBucketOptions{}) }
+	s := &Server{client, p}
+	makeBucket := func(ctx context.Context) error {
+		_, err := client.CreateBucket(ctx, &s3.CreateBucketInput{Bucket: new("backups")})
+		return err
+	}
 	if err := p.Await(context.Background(), 2*time.Minute, makeBucket); err != nil {
 		s.Stop()
 		return nil, fmt.Errorf("MinIO did not start: %w", p.Explain(err))
@@ -61,7 +65,7 @@ func (s *Server) Stop() { _ = s.process.Kill() }
 func (s *Server) Environment() map[string]string {
 	env := map[string]string{
 		"AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull,
-		"AWS_ENDPOINT_URL": s.Client.EndpointURL().String(), "AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password,
+		"AWS_ENDPOINT_URL": *s.Client.Options().BaseEndpoint, "AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password,
 	}
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") && env[name] == "" {

@@ -169,7 +169,7 @@ func TestRESTRefusals(t *testing.T) {
 		{"end before start", "POST", "/v1/jobs", `{"schedule":{"every":{"interval":"60s","start":"2027-01-01T00:00:00Z","end":"2026-01-01T00:00:00Z"}}}`,
 			"", 400, []string{`"field":"job.schedule.every.end"`}},
 		{"not base64", "POST", "/v1/jobs", job(`"payload":"?"`), "", 400, []string{`"field":"job.payload"`}},
-		{"invalid UTF-8", "POST", "/v1/jobs", job("\"labels\":{\"k\":\"\xff\"}"), "", 400, []string{`"field":"job.labels"`, "UTF-8"}},
+		{"invalid UTF-8", "POST", "/v1/jobs", job("\"labels\":{\"k\":\"\xff\"}"), "", 400, []string{`"field":"job.labels.k"`, "UTF-8"}},
 		{"invalid UTF-8 in a list", "POST", "/v1/workers/claim", "{\"queues\":[\"a\",\"\xff\"]}", "", 400, []string{`"field":"queues[1]"`}},
 		{"half a pair", "POST", "/v1/jobs", job(`"labels":{"k":"a\ud800"}`), "", 400,
 			[]string{`"field":"job.labels.k"`, `has \\ud800, half of a surrogate pair`}},

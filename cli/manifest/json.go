@@ -6,7 +6,8 @@ import (
 	"fmt"
 )
 
-// compactJSON encodes a node as JSON without whitespace. It fails on values that JSON cannot represent.
+// compactJSON encodes a node as JSON without whitespace. It fails on values that JSON cannot represent. The result is a stored
+// payload, which apply compares and import hashes, so its bytes must never change.
 func compactJSON(n *node) ([]byte, *syntaxError) {
 	var b bytes.Buffer
 	if err := writeJSON(&b, n); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/internal/api/access"
 	"github.com/carillon-scheduler/carillon/internal/api/attemptlog"
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -56,7 +57,7 @@ func newStoredValue(name string, data []byte, download string) storedValue {
 			// The cuts may split characters.
 			v.Text, v.End = strings.ToValidUTF8(v.Text[:maxShownText/2], ""), strings.ToValidUTF8(v.Text[len(data)-maxShownText/2:], "")
 			v.Omitted = len(data) - len(v.Text) - len(v.End)
-		} else if isShallowJSON(data) && json.Indent(&indented, data, "", "  ") == nil {
+		} else if userinput.IsShallowJSON(data, maxIndentedDepth) && json.Indent(&indented, data, "", "  ") == nil {
 			v.Text = indented.String()
 		}
 	}
@@ -77,22 +78,6 @@ func newOutputValue(name string, data []byte, download string) storedValue {
 // isPlainText reports whether data is UTF-8 without control characters, other than white space and a terminal's escapes.
 func isPlainText(data []byte) bool {
 	return utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) && r != '\x1b' })
-}
-
-func isShallowJSON(data []byte) bool {
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.UseNumber()
-	for depth := 0; depth <= maxIndentedDepth; {
-		switch token, err := decoder.Token(); {
-		case err != nil:
-			return true
-		case token == json.Delim('['), token == json.Delim('{'):
-			depth++
-		case token == json.Delim(']'), token == json.Delim('}'):
-			depth--
-		}
-	}
-	return false
 }
 
 // downloadValue sends a job's payload, or an execution's payload, progress or result, as a file.

@@ -48,8 +48,8 @@ type shift struct{ rewritten, original int }
 // accepts, expands the shorthands of schedules, and turns the value of each *_json field into a string of compact JSON text. It
 // leaves syntax errors, unknown fields and values of the wrong type for protojson to report.
 func Canonical(data []byte, message protoreflect.MessageDescriptor) (Document, *FieldError) {
-	r := rewriter{data: data, convert: canonicalValue, shorthands: true}
-	return r.document(message)
+	r := rewriter{convert: canonicalValue, shorthands: true}
+	return r.document(data, message)
 }
 
 // InlineJSON is the reverse of Canonical for *_json fields: in the output of protojson, it replaces their strings with the JSON
@@ -58,8 +58,8 @@ func InlineJSON(data []byte, message protoreflect.MessageDescriptor) ([]byte, er
 	if !bytes.Contains(data, []byte(`Json":`)) {
 		return data, nil
 	}
-	r := rewriter{data: data, convert: inlinedValue}
-	doc, err := r.document(message)
+	r := rewriter{convert: inlinedValue}
+	doc, err := r.document(data, message)
 	if err != nil {
 		return nil, err
 	}
@@ -68,29 +68,30 @@ func InlineJSON(data []byte, message protoreflect.MessageDescriptor) ([]byte, er
 
 // CheckBase64 applies the rule of ParseBase64 to the bytes fields of canonical JSON.
 func CheckBase64(data []byte, message protoreflect.MessageDescriptor) *FieldError {
-	r := rewriter{data: data, convert: checkedBytes}
-	_, err := r.document(message)
+	r := rewriter{convert: checkedBytes}
+	_, err := r.document(data, message)
 	return err
 }
 
 // EmptyFields returns the paths, in JSON names, of the members of a JSON object that left no value in m when it was decoded from
 // that object: nulls, zeros, and empty texts, lists and objects.
 func EmptyFields(data []byte, m protoreflect.Message) (paths []string) {
-	start := skipSpace(data, 0)
-	if start == len(data) || data[start] != '{' {
+	c := openCursor(data)
+	defer c.close()
+	if c.in.PeekKind() != '{' {
 		return nil
 	}
-	for member := range members(data, start) {
-		key, _ := unquote(data[member.key.start:member.key.end])
-		field, value := fieldNamed(m.Descriptor(), key), data[member.value.start:member.value.end]
+	for name := range c.members() {
+		key, _ := unquote(name)
+		field, value := fieldNamed(m.Descriptor(), key), c.value()
 		switch {
-		case field == nil || holdsJSON(field):
+		case field == nil || holdsJSON(field) || c.err != nil:
 		case !m.Has(field):
 			if oneof := field.ContainingOneof(); oneof == nil || oneof.IsSynthetic() {
 				paths = append(paths, field.JSONName())
 			}
 		case field.Message() == nil || field.IsMap() || field.IsList() || value[0] != '{':
-		case skipSpace(value, 1) == len(value)-1:
+		case len(bytes.TrimSpace(value[1:])) == len("}"):
 			paths = append(paths, field.JSONName())
 		default:
 			for _, inner := range EmptyFields(value, m.Get(field).Message()) {

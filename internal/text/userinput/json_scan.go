@@ -2,124 +2,115 @@ package userinput
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"fmt"
 	"iter"
+	"regexp"
 	"strings"
+	"sync"
 	"unicode/utf8"
-
-	"github.com/carillon-scheduler/carillon/proto/codec"
 )
-
-// This file finds the values in a JSON text without decoding or copying them. It does not validate: it reads all valid JSON
-// correctly, stops where it cannot go on, and leaves the verdict to protojson.
 
 // span is a value in a JSON text, from the offset start up to end.
 type span struct{ start, end int }
 
-// member is an element of an array, or a member of an object.
-type member struct {
-	key   span // with its quotes; empty in an array
-	value span
+// cursor reads a JSON text in place. It leaves repeated names and invalid text to protojson, and reads nothing after a syntax error.
+type cursor struct {
+	data   []byte
+	unread bytes.Buffer
+	in     jsontext.Decoder
+	err    error
 }
 
-func skipSpace(data []byte, at int) int {
-	for at < len(data) && (data[at] == ' ' || data[at] == '\n' || data[at] == '\t' || data[at] == '\r') {
-		at++
+var cursors = sync.Pool{New: func() any { return new(cursor) }}
+
+func openCursor(data []byte) *cursor {
+	c := cursors.Get().(*cursor)
+	c.data, c.unread, c.err = data, *bytes.NewBuffer(data), nil
+	c.in.Reset(&c.unread, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	return c
+}
+
+func (c *cursor) close() { cursors.Put(c) }
+
+func (c *cursor) offset() int { return int(c.in.InputOffset()) }
+
+// nextOffset returns where the next token starts.
+func (c *cursor) nextOffset() int {
+	return len(c.data) - len(bytes.TrimLeft(c.data[c.offset():], " \t\r\n,:"))
+}
+
+// value reads the next value, and returns it as a part of data. It is empty after an error.
+func (c *cursor) value() (raw []byte) {
+	if c.err == nil {
+		raw, c.err = c.in.ReadValue()
 	}
-	return at
+	return c.data[c.offset()-len(raw) : c.offset()]
 }
 
-// stringEnd returns the offset after the string that begins at start, or len(data) if it has no end.
-func stringEnd(data []byte, start int) int {
-	for at := start + 1; ; {
-		n := bytes.IndexByte(data[at:], '"')
-		if n < 0 {
-			return len(data)
-		}
-		at += n + 1
-		backslashes := 0
-		for data[at-2-backslashes] == '\\' {
-			backslashes++
-		}
-		if backslashes%2 == 0 {
-			return at
-		}
-	}
-}
-
-// valueEnd returns the offset after the value that begins at start, or len(data) if it has no end.
-func valueEnd(data []byte, start int) int {
-	at := start
-	switch data[start] {
-	case '"':
-		return stringEnd(data, start)
-	case '{', '[':
-		for depth := 0; at < len(data); at++ {
-			switch data[at] {
-			case '"':
-				at = stringEnd(data, at) - 1
-			case '{', '[':
-				depth++
-			case '}', ']':
-				if depth--; depth == 0 {
-					return at + 1
-				}
+// members reads the object or array that comes next. It yields each name with its quotes, or nil in an array. The loop's body may read
+// the member's value. Whatever it leaves is skipped, also after a break.
+func (c *cursor) members() iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		open, _ := c.in.ReadToken() // the caller has seen the bracket
+		isObject, isWanted := open.Kind() == '{', true
+		for c.err == nil && c.in.PeekKind() != '}' && c.in.PeekKind() != ']' {
+			var name []byte
+			if isObject {
+				name = c.value()
+			}
+			before := c.offset()
+			isWanted = isWanted && c.err == nil && yield(name)
+			if c.offset() == before {
+				c.value()
 			}
 		}
-	default:
-		for at < len(data) && strings.IndexByte(",}] \t\r\n", data[at]) < 0 {
-			at++
+		if c.err == nil {
+			_, c.err = c.in.ReadToken()
 		}
 	}
-	return at
-}
-
-// members iterates over the object or array that begins at start.
-func members(data []byte, start int) iter.Seq[member] {
-	return func(yield func(member) bool) {
-		for at, more := start+1, true; more; at++ {
-			m, ok := memberAt(data, at, data[start] == '{')
-			if !ok || !yield(m) {
-				return
-			}
-			at = skipSpace(data, m.value.end)
-			more = at < len(data) && data[at] == ','
-		}
-	}
-}
-
-func memberAt(data []byte, at int, hasKey bool) (m member, ok bool) {
-	if at = skipSpace(data, at); hasKey {
-		if at == len(data) || data[at] != '"' {
-			return m, false
-		}
-		m.key = span{at, stringEnd(data, at)}
-		if at = skipSpace(data, m.key.end); at == len(data) || data[at] != ':' {
-			return m, false
-		}
-		at = skipSpace(data, at+1)
-	}
-	if at == len(data) {
-		return m, false
-	}
-	m.value = span{at, valueEnd(data, at)}
-	return m, m.value.end > at
 }
 
 // unquote returns the content of a JSON string. ok is false for any other value, and for a string that is not valid text.
 func unquote(raw []byte) (text string, ok bool) {
-	if len(raw) < 2 || raw[0] != '"' || raw[len(raw)-1] != '"' || !utf8.Valid(raw) {
+	if len(raw) == 0 || raw[0] != '"' {
 		return "", false
 	}
-	if bytes.IndexByte(raw, '\\') < 0 {
-		return string(raw[1 : len(raw)-1]), true
+	unquoted, err := jsontext.AppendUnquote(make([]byte, 0, 64), raw)
+	if err != nil {
+		return "", false
 	}
-	var decoded string
-	err := json.Unmarshal(raw, &decoded)
-	return decoded, err == nil && codec.LoneSurrogate(raw) < 0
+	return string(unquoted), true
 }
 
 var quoteEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // quote returns a text without control characters as a JSON string.
 func quote(text string) string { return `"` + quoteEscapes.Replace(text) + `"` }
+
+// IsShallowJSON reports whether data is a JSON value whose strings are valid text, with at most maxDepth nested objects and arrays.
+func IsShallowJSON(data []byte, maxDepth int) bool {
+	if !jsontext.Value(data).IsValid(jsontext.AllowDuplicateNames(true)) {
+		return false
+	}
+	c := openCursor(data)
+	defer c.close()
+	for c.err == nil && c.in.StackDepth() <= maxDepth && len(data) > 2*maxDepth {
+		_, c.err = c.in.ReadToken()
+	}
+	return c.in.StackDepth() == 0
+}
+
+var surrogateEscape = regexp.MustCompile(`^\\u[dD][89a-fA-F][0-9a-fA-F]{2}`)
+
+// DescribeBadCharacter explains a syntax error of package jsontext if its cause is an invalid character, and otherwise returns "".
+// rest is the text from the error's offset on.
+func DescribeBadCharacter(rest []byte) string {
+	if r, size := utf8.DecodeRune(rest); r == utf8.RuneError && size == 1 {
+		return "is not valid UTF-8"
+	}
+	if escape := surrogateEscape.Find(rest); escape != nil {
+		return fmt.Sprintf("has %s, half of a surrogate pair without the other half", escape)
+	}
+	return ""
+}

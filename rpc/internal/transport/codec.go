@@ -4,17 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"unicode/utf8"
 
 	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	"github.com/carillon-scheduler/carillon/proto/codec"
@@ -70,10 +69,11 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 
 // decodeREST is decodeJSON for a REST body, which may also use the forms of package userinput and begin with a byte order mark.
 func decodeREST(data []byte, m proto.Message) (field, text string) {
+	data = bytes.TrimPrefix(data, []byte("\uFEFF"))
 	if err := boundObjects(data); err != nil {
 		return "", err.Error()
 	}
-	doc, err := userinput.Canonical(bytes.TrimPrefix(data, []byte("\uFEFF")), m.ProtoReflect().Descriptor())
+	doc, err := userinput.Canonical(data, m.ProtoReflect().Descriptor())
 	if err != nil {
 		return err.Path, err.Err.Error()
 	}
@@ -86,22 +86,15 @@ func decodeJSON(data []byte, m proto.Message) (field, text string) {
 	if err := cmp.Or(boundObjects(data), boundJSONValues(data)); err != nil {
 		return "", err.Error()
 	}
-	if !utf8.Valid(data) {
-		return invalidUTF8(data, m), "is not valid UTF-8"
-	}
 	err := protojson.Unmarshal(data, m)
 	if err == nil {
 		return "", ""
-	}
-	if at := codec.LoneSurrogate(data); at >= 0 {
-		pos := schemaPositionOf(m.ProtoReflect().Descriptor(), positionAt(data, at).open)
-		return pos.path, fmt.Sprintf("has %s, half of a surrogate pair without the other half", data[at:at+6])
 	}
 	// protojson randomizes the kind of space in its messages to discourage parsing them.
 	text = strings.ReplaceAll(err.Error(), "\u00a0", " ")
 	text = strings.TrimSpace(strings.TrimPrefix(text, "proto:"))
 	at := errorPosition(data, text)
-	pos := schemaPositionOf(m.ProtoReflect().Descriptor(), at.open)
+	pos := schemaPositionOf(m.ProtoReflect().Descriptor(), at.pointer)
 	if fault := describeJSONError(data, at, pos); fault != "" {
 		return pos.path, fault
 	}
@@ -137,80 +130,21 @@ func boundObjects(data []byte) error {
 	return nil
 }
 
-// hasMoreThan reports whether JSON has a delimiter more than limit times outside its strings.
+// hasMoreThan reports whether JSON has a delimiter more than limit times outside its strings. After a syntax error, every one counts.
 func hasMoreThan(data []byte, delimiter byte, limit int) bool {
-	if len(data) <= 2*limit {
+	count := bytes.Count(data, []byte{delimiter})
+	if count <= limit {
 		return false
 	}
-	for n := 0; len(data) > 0; {
-		switch data[0] {
-		case delimiter:
-			if n++; n > limit {
-				return true
-			}
-		case '"':
-			data = skipString(data)
-			continue
+	in := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	for err := error(nil); err == nil && count > limit; {
+		var text []byte
+		if in.PeekKind() == '"' {
+			text, err = in.ReadValue()
+		} else {
+			_, err = in.ReadToken()
 		}
-		data = data[1:]
+		count -= bytes.Count(text, []byte{delimiter})
 	}
-	return false
-}
-
-// skipString returns what comes after the JSON string at the start of data.
-func skipString(data []byte) []byte {
-	for data = data[1:]; ; {
-		end := bytes.IndexAny(data, `"\`)
-		switch {
-		case end < 0:
-			return nil
-		case data[end] == '"':
-			return data[end+1:]
-		}
-		data = data[min(end+2, len(data)):]
-	}
-}
-
-// invalidUTF8 returns the path of the string that is not valid UTF-8. It replaces the invalid bytes with a marker, decodes,
-// and searches for the marker. It returns "" if the JSON has other errors too.
-func invalidUTF8(data []byte, m proto.Message) string {
-	const mark = "\ufdd0\ufdd1" // two noncharacters, which mean nothing in any text
-	if protojson.Unmarshal(bytes.ToValidUTF8(data, []byte(mark)), m) != nil {
-		return ""
-	}
-	return pathOfText(m.ProtoReflect(), mark)
-}
-
-// pathOfText returns the path of the first string that contains text.
-func pathOfText(m protoreflect.Message, text string) (path string) {
-	m.Range(func(fd protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		name := string(fd.Name())
-		visit := func(name string, value protoreflect.Value) bool {
-			if fd.Kind() == protoreflect.StringKind && !fd.IsMap() && strings.Contains(value.String(), text) {
-				path = name
-			} else if fd.Message() != nil && !fd.IsMap() {
-				if inner := pathOfText(value.Message(), text); inner != "" {
-					path = name + "." + inner
-				}
-			}
-			return path == ""
-		}
-		switch {
-		case fd.IsMap():
-			value.Map().Range(func(key protoreflect.MapKey, value protoreflect.Value) bool {
-				if fd.MapValue().Kind() == protoreflect.StringKind && strings.Contains(key.String()+value.String(), text) {
-					path = name
-				}
-				return path == ""
-			})
-		case fd.IsList():
-			for i := 0; i < value.List().Len() && path == ""; i++ {
-				visit(fmt.Sprintf("%s[%d]", name, i), value.List().Get(i))
-			}
-		default:
-			visit(name, value)
-		}
-		return path == ""
-	})
-	return path
+	return count > limit
 }

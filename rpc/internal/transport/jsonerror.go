@@ -2,6 +2,7 @@ package transport
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"strings"
 
@@ -35,14 +36,16 @@ var (
 // if protojson's own message is better: the document is not valid JSON, or the value has the right type.
 func describeJSONError(data []byte, at jsonPosition, pos schemaPosition) string {
 	switch {
-	case !json.Valid(data), pos.in == nil, len(at.open) > maxPathSteps:
+	case at.badCharacter != "":
+		return at.badCharacter
+	case !json.Valid(data), pos.in == nil:
 		return ""
 	case pos.field == nil:
-		if len(at.open) == 0 {
+		if at.pointer == "" {
 			return "" // the document itself is not an object
 		}
 		return "is an unknown field; " + knownFields(pos.in)
-	case at.value == nil || isOfKind(at.value, pos):
+	case at.value.Kind() == jsontext.KindInvalid || isOfKind(at.value.Kind(), pos):
 		return ""
 	}
 	wanted := expectedAt(pos)
@@ -66,39 +69,33 @@ func knownFields(md protoreflect.MessageDescriptor) string {
 }
 
 // shown formats a value for an error message, truncating long ones.
-func shown(value json.Token) string {
-	switch v := value.(type) {
-	case json.Delim:
-		if v == '[' {
-			return "a list"
-		}
+func shown(value jsontext.Token) string {
+	switch text := value.String(); {
+	case value.Kind() == '[':
+		return "a list"
+	case value.Kind() == '{':
 		return "an object"
-	case string:
-		if len(v) > maxShownBytes {
-			v = apierror.CutText(v, maxShownBytes) + "…"
-		}
-		return fmt.Sprintf("%q", v)
-	case json.Number:
-		return apierror.CutText(v.String(), maxShownBytes)
+	case value.Kind() != '"':
+		return apierror.CutText(text, maxShownBytes)
+	case len(text) > maxShownBytes:
+		return fmt.Sprintf("%q", apierror.CutText(text, maxShownBytes)+"…")
 	}
-	return fmt.Sprint(value)
+	return fmt.Sprintf("%q", value.String())
 }
 
 // isOfKind reports whether value has the JSON type that the position requires, in which case the error is in its content.
-func isOfKind(value json.Token, pos schemaPosition) bool {
-	delim, _ := value.(json.Delim)
+func isOfKind(value jsontext.Kind, pos schemaPosition) bool {
 	switch {
 	case pos.isWhole() && pos.field.IsList():
-		return delim == '['
+		return value == '['
 	case pos.isWhole() && pos.field.IsMap():
-		return delim == '{'
+		return value == '{'
 	}
 	switch kind := pos.elementField(); kind.Kind() {
 	case protoreflect.StringKind:
-		_, isText := value.(string)
-		return isText
+		return value == '"'
 	case protoreflect.MessageKind:
-		return delim == '{' && !isText(kind.Message())
+		return value == '{' && !isText(kind.Message())
 	}
 	return false
 }

@@ -2,7 +2,8 @@ package transport
 
 import (
 	"bytes"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"errors"
 	"regexp"
 	"strconv"
 	"strings"
@@ -16,22 +17,13 @@ import (
 // error does not always name the field, so this file derives the field from the position.
 var jsonErrorPosition = regexp.MustCompile(`\(line (\d+):(\d+)\)`)
 
-// maxPathSteps limits the length of the path in an error, since nothing else limits the nesting of a document.
-const maxPathSteps = 16
-
-// jsonStep is an object or list that encloses a position in a document.
-type jsonStep struct {
-	list  bool
-	index int    // of the list's element, from 0; -1 before the first
-	name  string // of the object's member
-	value bool   // a name was read and its value comes next
-}
-
-// jsonPosition is where decoding stopped: the enclosing objects and lists, and the value there, if any.
+// jsonPosition is where decoding stopped.
 type jsonPosition struct {
-	open []jsonStep
-	// value is the value's first token. It is nil if decoding stopped at a name, a closing bracket or the end of the input.
-	value json.Token
+	pointer jsontext.Pointer
+	// value is the first token of the value there. It is the zero Token at a name, a closing bracket or a syntax error.
+	value jsontext.Token
+	// badCharacter describes a syntax error that is caused by an invalid character.
+	badCharacter string
 }
 
 // errorPosition is where a protojson error about data stopped.
@@ -50,43 +42,23 @@ func errorPosition(data []byte, text string) jsonPosition {
 
 // positionAt returns the position of the token at offset, or of the first syntax error before it.
 func positionAt(data []byte, offset int) jsonPosition {
-	var open []jsonStep
-	d := json.NewDecoder(bytes.NewReader(data))
-	d.UseNumber()
+	in := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true))
 	for {
-		token, err := d.Token()
-		if err != nil {
-			return jsonPosition{open: open}
+		token, err := in.ReadToken()
+		if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+			return jsonPosition{pointer: syntax.JSONPointer, badCharacter: userinput.DescribeBadCharacter(data[syntax.ByteOffset:])}
 		}
-		delim, isDelim := token.(json.Delim)
-		reached := d.InputOffset() > int64(offset)
-		if closes := isDelim && (delim == '}' || delim == ']'); closes {
-			if reached {
-				return jsonPosition{open: open}
-			}
-			open = open[:len(open)-1]
+		if err != nil {
+			return jsonPosition{}
+		}
+		if in.InputOffset() <= int64(offset) {
 			continue
 		}
-		if n := len(open); n > 0 {
-			switch top := &open[n-1]; {
-			case top.list:
-				top.index++
-			case !top.value:
-				top.name, top.value = token.(string), true
-				if reached {
-					return jsonPosition{open: open}
-				}
-				continue
-			default:
-				top.value = false
-			}
+		container, tokens := in.StackIndex(in.StackDepth())
+		if isName := container == '{' && tokens%2 == 1; isName || token.Kind() == '}' || token.Kind() == ']' {
+			return jsonPosition{pointer: in.StackPointer()}
 		}
-		if reached {
-			return jsonPosition{open: open, value: token}
-		}
-		if isDelim {
-			open = append(open, jsonStep{list: delim == '[', index: -1})
-		}
+		return jsonPosition{pointer: in.StackPointer(), value: token.Clone()}
 	}
 }
 
@@ -102,38 +74,28 @@ type schemaPosition struct {
 	element bool
 }
 
-// schemaPositionOf resolves the enclosing objects and lists against the schema md.
-func schemaPositionOf(md protoreflect.MessageDescriptor, open []jsonStep) schemaPosition {
+// schemaPositionOf resolves a pointer against the schema md, as far as the first name that the schema lacks.
+func schemaPositionOf(md protoreflect.MessageDescriptor, pointer jsontext.Pointer) schemaPosition {
 	pos := schemaPosition{in: md}
-	var b strings.Builder
-	for _, step := range open[:min(len(open), maxPathSteps)] {
+	for step := range pointer.Tokens() {
 		switch {
-		case step.list && step.index >= 0:
-			b.WriteString("[" + strconv.Itoa(step.index) + "]")
-			pos.element = true
-		case !step.list && step.name != "":
-			if b.Len() > 0 {
-				b.WriteByte('.')
-			}
-			if pos.field != nil && pos.field.IsMap() && !pos.element {
-				pos.element = true
-				md = pos.field.MapValue().Message()
-				b.WriteString(step.name)
-				continue
-			}
-			pos.in, pos.field, pos.element = md, fieldNamed(md, step.name), false
-			md = nil
-			if pos.field == nil {
-				b.WriteString(step.name)
-				continue
-			}
-			if !pos.field.IsMap() {
-				md = pos.field.Message()
-			}
-			b.WriteString(string(pos.field.Name()))
+		case pos.field != nil && pos.isWhole() && pos.field.IsList():
+			pos.path, pos.element = pos.path+"["+step+"]", true
+			continue
+		case pos.field != nil && pos.isWhole():
+			pos.path, pos.element = pos.path+"."+step, true
+			continue
+		case pos.field != nil:
+			md = pos.elementField().Message()
 		}
+		pos.in, pos.field, pos.element = md, fieldNamed(md, step), false
+		if pos.field == nil {
+			pos.path += "." + step
+			break
+		}
+		pos.path += "." + string(pos.field.Name())
 	}
-	pos.path = b.String()
+	pos.path = strings.TrimPrefix(pos.path, ".")
 	return pos
 }
 

@@ -2,14 +2,13 @@ package transport
 
 import (
 	"context"
-	"encoding/json"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/carillon-scheduler/carillon/internal/text/userinput"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/codec"
 	"github.com/carillon-scheduler/carillon/rpc/internal/call"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 	"github.com/carillon-scheduler/carillon/rpc/internal/validate"
@@ -112,31 +111,9 @@ func formsOf(data []byte, format carillonv1.PayloadFormat) (raw []byte, text, js
 	switch {
 	case len(data) == 0 || !utf8.Valid(data):
 		return data, nil, nil
-	case format == carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON && isPortableJSON(data):
+	case format == carillonv1.PayloadFormat_PAYLOAD_FORMAT_JSON && userinput.IsShallowJSON(data, limits.MaxInlineDepth):
+		// REST puts it into the response as it is, where a value that the worker cannot decode would cost it the claim's other leases too.
 		return nil, nil, new(string(data))
 	}
 	return nil, new(string(data)), nil
-}
-
-// isPortableJSON reports whether data is JSON that common decoders accept. REST puts it into the response as it is, where a value
-// that the worker cannot decode would cost it every other lease of the claim too.
-func isPortableJSON(data []byte) bool {
-	if !json.Valid(data) || codec.LoneSurrogate(data) >= 0 {
-		return false
-	}
-	for depth := 0; len(data) > 0; {
-		switch data[0] {
-		case '"':
-			data = skipString(data)
-			continue
-		case '{', '[':
-			if depth++; depth > limits.MaxInlineDepth {
-				return false
-			}
-		case '}', ']':
-			depth--
-		}
-		data = data[1:]
-	}
-	return true
 }

@@ -119,7 +119,7 @@ func TestEveryS3RequestOutlastsAnOutage(t *testing.T) {
 		"503":               {"", func() (*http.Response, error) { return s3Response(http.StatusServiceUnavailable, ""), nil }},
 		"no response":       {"", func() (*http.Response, error) { return nil, io.EOF }},
 		"cut download":      {"GET", cutResponse},
-		"cut list":          {"GET list-type", func() (*http.Response, error) { return s3Response(http.StatusOK, "<Result><Name>b</Name><Con"), nil }},
+		"cut list":          {"GET list-type", func() (*http.Response, error) { return s3Response(http.StatusOK, "<R><Name>b</Name><C"), nil }},
 		"nothing after 200": {"POST uploadId", func() (*http.Response, error) { return s3Response(http.StatusOK, ""), nil }},
 		"error after 200":   {"POST uploadId", func() (*http.Response, error) { return s3Error(http.StatusOK, "InternalError"), nil }},
 	} {

@@ -74,6 +74,8 @@ type Config struct {
 	Encrypt bool
 	// Binary is the carillon executable to start. The default is the current executable.
 	Binary string
+	// AnyRelease lets the Go client call a Binary that is older than 0.6.0. The workload accept-one does not support it.
+	AnyRelease bool
 	// Repeat is the number of runs per workload, of which the median is reported. The default is 1, or 3 with All.
 	Repeat int
 	// JSON prints one line of JSON for each result instead of a table.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 )
 
 // endpoint says where the nodes under test are, and which credentials to present to them.
@@ -18,6 +19,8 @@ type endpoint struct {
 	tls   *tls.Config
 	token string
 	dial  dialFunc
+	// anyRelease is Config.AnyRelease.
+	anyRelease bool
 }
 
 // dialFunc is the DialContext of an [http.Transport], where nil means TCP.
@@ -87,6 +90,9 @@ type caller struct {
 }
 
 func (e endpoint) newCaller(transport http.RoundTripper) *caller {
+	if e.anyRelease {
+		transport = launch.AnyRelease{Next: transport}
+	}
 	c := &caller{client: &http.Client{
 		Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}

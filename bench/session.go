@@ -142,6 +142,7 @@ func (s *session) startFleet(ctx context.Context, c *Config) (err error) {
 		return err
 	}
 	s.endpoints, err = s.fleet.endpoints(ctx)
+	s.endpoints.producer.anyRelease, s.endpoints.worker.anyRelease = c.AnyRelease, c.AnyRelease
 	return err
 }
 

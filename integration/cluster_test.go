@@ -21,7 +21,7 @@ type fleet struct {
 	secret string
 	peers  string
 	nodes  []*server
-	// credentials are the options with which a client reaches a secured cluster.
+	// credentials are the options with which a client reaches a secured cluster, or one that runs the last release.
 	credentials []client.Option
 	// transport does the same for the calls of anywhere.
 	transport http.RoundTripper
@@ -99,7 +99,12 @@ func (f *fleet) failoverClient() *client.Client {
 	for _, s := range f.nodes {
 		addrs = append(addrs, s.addr)
 	}
-	options := []client.Option{client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler))}
+	return f.clientOf(addrs, client.WithTimeout(time.Minute), client.WithLogger(slog.New(slog.DiscardHandler)))
+}
+
+// clientOf returns a client of some of the fleet's addresses, which is closed when the test ends.
+func (f *fleet) clientOf(addrs []string, options ...client.Option) *client.Client {
+	f.t.Helper()
 	c, err := client.New(strings.Join(addrs, ","), append(options, f.credentials...)...)
 	if err != nil {
 		f.t.Fatal(err)

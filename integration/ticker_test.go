@@ -56,7 +56,7 @@ func (f *fleet) tick(jobs int) *ticker {
 	}
 	config := client.WorkerConfig{Queues: []string{"tick"}, Concurrency: 100, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
 	for i := range addrs {
-		worker := client.NewWorker(goClient(f.t, slices.Concat(addrs[i:], addrs[:i])...), config, k.handle)
+		worker := client.NewWorker(f.clientOf(slices.Concat(addrs[i:], addrs[:i])), config, k.handle)
 		k.group.Go(func() error { return worker.Run(ctx) })
 	}
 	f.t.Cleanup(func() { _ = k.group.Wait() }) // finish reports the error.

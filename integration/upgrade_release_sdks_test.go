@@ -16,20 +16,20 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// The same worker program is built with the released Go SDK and with the current one. Orders pass from one to the other and back,
-// before and after the server's upgrade, and each of their steps must run once.
+// The same worker program is built with the released Go SDK and with the current one. Orders begin with the released one.
+// After the servers' upgrade they pass from one SDK to the other and back, and each of their steps must run once.
 func TestRollingUpgradeFromTheReleaseMixesBothSDKs(t *testing.T) {
 	f := newFleet(t, 3, "--shards", "2", "--raise-level-after", "2s")
 	source := filepath.Dir(f.startRelease())
 	o := &mixedOrders{suspendedJobs: &suspendedJobs{fleet: f, client: f.failoverClient()}}
 	released, current := o.build(source), o.build("..")
 
-	o.with(func() { o.begin("parallel", "a", "b") }, released)
 	o.with(func() {
+		o.begin("parallel", "a", "b")
 		o.begin("sequential", "c", "d")
 		o.approve("c")
 		o.deliver("c")
-	}, current)
+	}, released)
 
 	for _, s := range f.nodes {
 		f.upgradeNode(s, func() {})

@@ -5,6 +5,7 @@ package integration
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"os"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/launch"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -78,7 +80,7 @@ func TestRollingUpgradeFromTheReleaseLosesNothing(t *testing.T) {
 	t.Logf("checked %d acknowledged jobs, from level %s to %d", acknowledged, releasedLevel, fsm.MaxLevel)
 }
 
-// startRelease starts all nodes with the released binary, and returns its path.
+// startRelease starts all nodes with the released binary, and returns its path. The fleet's Go clients then accept that release.
 func (f *fleet) startRelease() string {
 	released := os.Getenv(releasedBinaryEnv)
 	if released == "" {
@@ -87,6 +89,10 @@ func (f *fleet) startRelease() string {
 	for _, s := range f.nodes {
 		s.binary = released
 	}
+	transport := &http.Transport{Protocols: new(http.Protocols)}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	f.t.Cleanup(transport.CloseIdleConnections)
+	f.credentials = []client.Option{client.WithTransport(&http.Client{Transport: launch.AnyRelease{Next: transport}})}
 	f.start()
 	f.awaitControlVoters()
 	return released

@@ -35,7 +35,7 @@ type measureFunc func(ctx context.Context, c bench.Config) (*bench.Result, error
 func runBench(ctx context.Context, c bench.Config) (*bench.Result, error) {
 	debug.SetGCPercent(gcPercent)
 	debug.FreeOSMemory() // so that no run pays for the garbage of the one before
-	c.JSON, c.SkipDisk = true, true
+	c.JSON, c.SkipDisk, c.AnyRelease = true, true, true
 	var out bytes.Buffer
 	if err := bench.Run(ctx, c, &out); err != nil {
 		return nil, err

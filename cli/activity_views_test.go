@@ -155,7 +155,7 @@ func TestAFailedAdditionIsReportedUnlessItIsExpected(t *testing.T) {
 	s.must(words("jobs create --id a --queue idle")...)
 	s.Advance(time.Hour)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: s.Addr})
-	for code, isReported := range map[string]bool{"data_loss": true, "unimplemented": false, "permission_denied": false} {
+	for code, isReported := range map[string]bool{"data_loss": true, "permission_denied": false} {
 		front := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if !strings.HasSuffix(r.URL.Path, "/ExplainJob") && !strings.HasSuffix(r.URL.Path, "/ListWorkers") {
 				proxy.ServeHTTP(w, r)

@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -23,37 +21,7 @@ type deadLetterAction struct {
 	isDestructive               bool
 	options, inputs             []fact
 	// run starts the task or reports its progress.
-	run func(s deadTarget) (*v1.Task, error)
-}
-
-// deadTarget selects the dead letters of a requeue or a purge. Exactly one field is set.
-type deadTarget struct {
-	where    *v1.ExecutionFilter
-	filter   *v1.DeadLetterFilter
-	group    *v1.DeadLetterGroupFilter
-	sequence *v1.DeadLetterSequenceFilter
-}
-
-// newDeadTarget uses the field "where" only if no other can express the filter, because a cluster refuses that field until its upgrade
-// to 0.5.0 is finalized.
-func newDeadTarget(where *v1.ExecutionFilter) deadTarget {
-	filter := &v1.DeadLetterFilter{
-		Tenant: where.Tenant, Queue: where.Queue, JobId: where.JobId, ErrorContains: where.ErrorContains, Reason: where.DeadReason,
-		DeadBefore: where.Before,
-	}
-	expressed := &v1.ExecutionFilter{
-		Tenant: filter.Tenant, Queue: filter.Queue, JobId: filter.JobId, ErrorContains: filter.ErrorContains, DeadReason: filter.Reason,
-		Before: filter.DeadBefore, State: states(stateDead), Group: where.Group, SequenceKey: where.SequenceKey,
-	}
-	switch {
-	case !proto.Equal(where, expressed):
-		return deadTarget{where: where}
-	case where.SequenceKey != "":
-		return deadTarget{sequence: &v1.DeadLetterSequenceFilter{Key: where.SequenceKey, GroupId: where.Group, Filter: filter}}
-	case where.Group != "":
-		return deadTarget{group: &v1.DeadLetterGroupFilter{Id: where.Group, Filter: filter}}
-	}
-	return deadTarget{filter: filter}
+	run func(where *v1.ExecutionFilter) (*v1.Task, error)
 }
 
 func requeueDeadLetters(r *request) error {
@@ -65,10 +33,9 @@ func requeueDeadLetters(r *request) error {
 			{detachField, "Include children whose parents may have compensated for them"},
 		},
 		inputs: []fact{{"repeat_steps", "Workflow steps to repeat"}, {"keep_steps", "Workflow steps to keep"}},
-		run: func(s deadTarget) (*v1.Task, error) {
+		run: func(where *v1.ExecutionFilter) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.RequeueDeadLetters, &v1.RequeueDeadLettersRequest{
-				Where: s.where, Filter: s.filter, Group: s.group, Sequence: s.sequence,
-				RequestId: r.requestID(), RequestedBy: r.actorName(),
+				Where: where, RequestId: r.requestID(), RequestedBy: r.actorName(),
 				UseCurrentDefinition: r.value(currentDefinitionField) != "", Detach: r.value(detachField) != "",
 				RepeatSteps: stepNames(r.value("repeat_steps")), KeepSteps: stepNames(r.value("keep_steps")),
 			})
@@ -84,10 +51,9 @@ func purgeDeadLetters(r *request) error {
 	return deadLetterAction{
 		verb: "Purge", past: "purged", isDestructive: true, skipped: "The others were already handled.",
 		effect: "They are deleted with their attempts, and so are their one-time jobs and payloads. This cannot be undone.",
-		run: func(s deadTarget) (*v1.Task, error) {
+		run: func(where *v1.ExecutionFilter) (*v1.Task, error) {
 			res, err := call(r, r.api.Executions.PurgeDeadLetters, &v1.PurgeDeadLettersRequest{
-				Where: s.where, Filter: s.filter, Group: s.group, Sequence: s.sequence,
-				RequestId: r.requestID(), RequestedBy: r.actorName(),
+				Where: where, RequestId: r.requestID(), RequestedBy: r.actorName(),
 			})
 			return res.GetTask(), err
 		},
@@ -106,7 +72,7 @@ func (a deadLetterAction) serve(r *request) error {
 	if err != nil || where.Before == nil || r.requestID() == "" {
 		return badInput("the confirmation does not say which dead letters were previewed")
 	}
-	task, err := a.run(newDeadTarget(where))
+	task, err := a.run(where)
 	if err != nil {
 		return err
 	}

@@ -38,17 +38,6 @@ func TestEveryPageThatSelectsExecutionsHasTheSameFilters(t *testing.T) {
 	}
 }
 
-func TestDeadLettersAreSelectedInAWayThatWorksDuringAnUpgrade(t *testing.T) {
-	where := &v1.ExecutionFilter{State: states(stateDead), Queue: "mail", Group: "0123456789abcdef"}
-	if got := newDeadTarget(where); got.where != nil || got.group.GetId() != where.Group || got.group.GetFilter().GetQueue() != "mail" {
-		t.Errorf("a group is selected by %+v", got)
-	}
-	where.Task = "mail.send"
-	if got := newDeadTarget(where); got != (deadTarget{where: where}) {
-		t.Errorf("a task is selected by %+v", got)
-	}
-}
-
 func TestARedactedRunIsMarkedAsHiddenOnlyIfItFailed(t *testing.T) {
 	e := &v1.Execution{Id: "e", State: stateSucceeded, Attempt: 1, Redacted: true}
 	api := cannedAPI{"ListExecutions": &v1.ListExecutionsResponse{Executions: []*v1.Execution{e}}}

@@ -23,7 +23,7 @@ func (a failingActivity) ExplainJob(context.Context, *v1.ExplainJobRequest) (*v1
 
 func TestAFailedExplanationIsReportedUnlessItIsExpected(t *testing.T) {
 	for code, isShown := range map[connect.Code]bool{
-		connect.CodeResourceExhausted: true, connect.CodeUnimplemented: false, connect.CodePermissionDenied: false,
+		connect.CodeResourceExhausted: true, connect.CodePermissionDenied: false,
 	} {
 		r := &request{ctx: t.Context(), caller: &caller{origin: new(http.Request)}, api: &clients{Activity: failingActivity{code: code}}}
 		got := r.explain("a", "")

@@ -70,10 +70,10 @@ func problemOf(err error) *problem {
 	return &p
 }
 
-// missingNotice says why an addition to a page could not be loaded. It returns "" for nil, and if that is to be expected: a node is too
-// old, the visitor lacks permission, or the subject is gone.
+// missingNotice says why an addition to a page could not be loaded. It returns "" for nil, and if that is to be expected: the visitor
+// lacks permission, or the subject is gone.
 func missingNotice(what string, err error) string {
-	if code := connect.CodeOf(err); err == nil || code == connect.CodeUnimplemented || code == connect.CodePermissionDenied || code == connect.CodeNotFound {
+	if code := connect.CodeOf(err); err == nil || code == connect.CodePermissionDenied || code == connect.CodeNotFound {
 		return ""
 	}
 	return what + " is unavailable. " + problemOf(err).Message

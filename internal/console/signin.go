@@ -18,7 +18,8 @@ import (
 const maxSignInBytes = 64 << 10
 
 var errNoSessions = &problem{
-	Status: http.StatusServiceUnavailable, Title: "Signing in is not possible yet", Message: "Sessions are available once every node has been upgraded.",
+	Status: http.StatusServiceUnavailable, Title: "Signing in is not possible yet",
+	Message: "This node has not read the cluster's access records yet. Try again in a moment.",
 }
 
 // identify finds out who the visitor is and what it may do. An Authorization header, which an authenticating proxy may have added,

@@ -48,7 +48,7 @@ func showThroughput(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	if nodes := res.GetUnreachableNodes(); len(nodes) > 0 {
-		c.Print.Warnf("the activity of these nodes is missing, because they are unreachable or not upgraded yet: %s; see carillon cluster status",
+		c.Print.Warnf("the activity of these nodes is missing, because they are unreachable: %s; see carillon cluster status",
 			strings.Join(nodes, ", "))
 	} else if res.GetIncomplete() {
 		c.Print.Warnf("the figures may be too low, because a node did not respond or could not record every tenant and queue separately")

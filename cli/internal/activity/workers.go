@@ -48,7 +48,7 @@ func listWorkers(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	if nodes := res.GetUnreachableNodes(); len(nodes) > 0 {
-		c.Print.Warnf("the workers of these nodes are missing, because the nodes are unreachable or not upgraded yet: %s; see carillon cluster status",
+		c.Print.Warnf("the workers of these nodes are missing, because the nodes are unreachable: %s; see carillon cluster status",
 			strings.Join(nodes, ", "))
 	}
 	if res.GetIncomplete() {

@@ -407,7 +407,7 @@ func archiveRows(res *carillonv1.GetClusterResponse) [][]string {
 	})
 }
 
-// zoneDataRows is the line of `cluster status` about time zone data. There is none if the server does not report versions.
+// zoneDataRows is the line of `cluster status` about time zone data. There is none if no node has reported its version.
 func zoneDataRows(nodes []*carillonv1.Node) [][]string {
 	names, stale := map[string][]string{}, map[string]bool{}
 	for _, n := range nodes {

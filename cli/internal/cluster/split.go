@@ -170,11 +170,9 @@ func slotsText(r *carillonv1.SlotRange) string {
 	return fmt.Sprintf("%d-%d", r.First, r.Last)
 }
 
-// shardMapRows are the lines of `cluster status` about the shard map. An older server reports none.
-func shardMapRows(res *carillonv1.GetClusterResponse) (rows [][]string) {
-	if res.MapVersion > 0 {
-		rows = append(rows, []string{"map version", fmt.Sprint(res.MapVersion)})
-	}
+// shardMapRows are the lines of `cluster status` about the shard map.
+func shardMapRows(res *carillonv1.GetClusterResponse) [][]string {
+	rows := [][]string{{"map version", fmt.Sprint(res.MapVersion)}}
 	if res.AutoSplit != nil {
 		rows = append(rows, autoSplitRows(res.AutoSplit)...)
 	}

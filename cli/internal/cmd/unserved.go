@@ -5,8 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/shellword"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
@@ -29,12 +27,10 @@ func (c *Call) WarnOfUnserved(ctx context.Context, queues ...*carillonv1.Queue) 
 	}
 }
 
-// WarnOfMissing says why an addition to a command's output could not be loaded. It says nothing if that is to be expected: the server is
-// too old, the caller lacks permission, the subject is gone, or the command was interrupted.
+// WarnOfMissing says why an addition to a command's output could not be loaded. It says nothing if that is to be expected: the caller
+// lacks permission, the subject is gone, or the command was interrupted.
 func (c *Call) WarnOfMissing(what string, err error) {
-	failed, ok := errors.AsType[*client.Error](err)
-	isUnsupported := ok && failed.Code == connect.CodeUnimplemented
-	if isUnsupported || errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrNotFound) || errors.Is(err, context.Canceled) {
+	if errors.Is(err, client.ErrPermissionDenied) || errors.Is(err, client.ErrNotFound) || errors.Is(err, context.Canceled) {
 		return
 	}
 	c.Print.Warnf("%s is unavailable: %s", what, err)

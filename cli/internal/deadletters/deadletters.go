@@ -133,8 +133,7 @@ func exportDeadLetters(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	req := selection.ListRequests(filter, false)[0] // the filter has one state
-	req.Payloads = true
+	req := &carillonv1.ListExecutionsRequest{Where: filter, Payloads: true}
 	out := bufio.NewWriter(c.App.Writer)
 	for e, err := range c.Client.ListExecutions(ctx, req) {
 		if err != nil {
@@ -160,12 +159,10 @@ func requeueDeadLetters(ctx context.Context, c *cmd.Call) error {
 		return err
 	}
 	req := &carillonv1.RequeueDeadLettersRequest{
-		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context), ToQueue: c.String("to-queue"),
-		UseCurrentDefinition: c.Bool("use-current-definition"), RepeatSteps: c.StringSlice("repeat-step"), Forget: c.StringSlice("forget"),
-		KeepSteps: c.StringSlice("keep-step"), Detach: c.Bool("detach"),
+		ExecutionIds: ids, Where: filter, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context),
+		ToQueue: c.String("to-queue"), UseCurrentDefinition: c.Bool("use-current-definition"), Forget: c.StringSlice("forget"),
+		RepeatSteps: c.StringSlice("repeat-step"), KeepSteps: c.StringSlice("keep-step"), Detach: c.Bool("detach"),
 	}
-	s := selection.DeadLettersOf(filter)
-	req.Where, req.Filter, req.Group, req.Sequence = s.Where, s.Filter, s.Group, s.Sequence
 	if c.IsSet("payload") || c.IsSet("payload-file") {
 		if req.Payload, err = flags.ReadPayload(c.Context); err != nil {
 			return err
@@ -196,10 +193,8 @@ func purgeDeadLetters(ctx context.Context, c *cmd.Call) error {
 		return previewPurge(ctx, c, ids, filter)
 	}
 	req := &carillonv1.PurgeDeadLettersRequest{
-		ExecutionIds: ids, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context),
+		ExecutionIds: ids, Where: filter, RequestId: c.String("request-id"), RequestedBy: flags.ReadBy(c.Context),
 	}
-	s := selection.DeadLettersOf(filter)
-	req.Where, req.Filter, req.Group, req.Sequence = s.Where, s.Filter, s.Group, s.Sequence
 	task, err := c.Client.PurgeDeadLetters(ctx, req)
 	return showDeadLetterTask(c, "purged", req.RequestId, task, err)
 }

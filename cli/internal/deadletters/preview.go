@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
-	"github.com/carillon-scheduler/carillon/cli/internal/selection"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/statename"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -20,13 +19,11 @@ type purgePreview struct {
 	BlockedJobIDs []string `json:"blockedJobIds,omitempty"`
 }
 
-// previewPurge only reads, so that no server can mistake it for a purge. It takes either ids or a filter.
+// previewPurge counts what a purge would delete. It takes either ids or a filter.
 func previewPurge(ctx context.Context, c *cmd.Call, ids []string, filter *carillonv1.ExecutionFilter) error {
 	var p purgePreview
 	if filter != nil {
-		req := selection.GroupRequest(filter)
-		req.CountAll = true
-		res, err := c.Client.GroupDeadLetters(ctx, req)
+		res, err := c.Client.GroupDeadLetters(ctx, &carillonv1.GroupDeadLettersRequest{Where: filter, CountAll: true})
 		if err != nil {
 			return err
 		}

@@ -72,8 +72,9 @@ func cancelExecution(ctx context.Context, c *cmd.Call) error {
 }
 
 func cancelExecutions(ctx context.Context, c *cmd.Call, filter *carillonv1.ExecutionFilter) error {
-	req := selection.CancelRequest(filter, c.Bool("all"))
-	req.RequestId, req.DryRun, req.Reason = c.String("request-id"), c.Bool("dry-run"), c.String("reason")
+	req := &carillonv1.CancelExecutionsRequest{
+		Where: filter, All: c.Bool("all"), RequestId: c.String("request-id"), DryRun: c.Bool("dry-run"), Reason: c.String("reason"),
+	}
 	done := tasks.DoneLabel(c, "cancelled")
 	task, err := c.Client.CancelExecutions(ctx, req, tasks.PrintingProgress(c, done))
 	return tasks.ShowResumable(c, done, req.RequestId, task, err)

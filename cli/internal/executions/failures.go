@@ -37,8 +37,7 @@ func listFailures(ctx context.Context, c *cmd.Call) error {
 	if err != nil {
 		return err
 	}
-	req := selection.FailuresRequest(filter)
-	req.PageSize, req.WithSummary = c.PageSize(), true
+	req := &carillonv1.ListFailuresRequest{Where: filter, PageSize: c.PageSize(), WithSummary: true}
 	var knownFrom, oldest *timestamppb.Timestamp
 	failures := func(yield func(*carillonv1.Failure, error) bool) {
 		for page, err := range paging.Pages(ctx, c.Client.ListFailuresPage, req) {

@@ -42,9 +42,7 @@ func groupsCommand() *cmd.Command {
 
 // Groups prints the failure groups of a filter, up to --limit.
 func Groups(ctx context.Context, c *cmd.Call, f *carillonv1.ExecutionFilter) error {
-	req := selection.GroupRequest(f)
-	req.CountAll = c.Bool("count-all")
-	res, err := c.Client.GroupDeadLetters(ctx, req)
+	res, err := c.Client.GroupDeadLetters(ctx, &carillonv1.GroupDeadLettersRequest{Where: f, CountAll: c.Bool("count-all")})
 	if err != nil {
 		return err
 	}

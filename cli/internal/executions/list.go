@@ -3,7 +3,6 @@ package executions
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/selection"
-	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -43,6 +41,9 @@ func List(ctx context.Context, c *cmd.Call, name string, f *carillonv1.Execution
 		stateName, stateOf = "WHY", func(e *carillonv1.Execution) string { return deadReason(e) + blocksText(e) }
 	}
 	isNewestFirst := c.Bool("newest-first")
+	if isNewestFirst && len(f.State) > 0 && mayBeUnfinished(f) {
+		return c.Usagef("--newest-first lists only finished executions, so it cannot be used with --state %s", c.String("state"))
+	}
 	timeName, timeOf := "NOMINAL", (*carillonv1.Execution).GetNominalTime
 	if isNewestFirst || (f.Since != nil || f.Before != nil) && !mayBeUnfinished(f) {
 		timeName, timeOf = "FINISHED", (*carillonv1.Execution).GetFinishTime
@@ -62,41 +63,15 @@ func List(ctx context.Context, c *cmd.Call, name string, f *carillonv1.Execution
 
 // list returns the executions of a filter in the server's order.
 func list(ctx context.Context, c *cmd.Call, f *carillonv1.ExecutionFilter, isNewestFirst bool) executionList {
-	return func(yield func(*carillonv1.Execution, error) bool) {
-		for _, req := range selection.ListRequests(f, isNewestFirst) {
-			req.PageSize, req.WithSummary, req.Stale, req.MaxStaleness = c.PageSize(), true, c.Stale, c.MaxStaleness
-			if !listOne(ctx, c.Client, req, yield) {
-				return
-			}
-		}
-	}
-}
-
-// listOne yields the results of one request, which it may change, and reports whether it has reached their end.
-func listOne(
-	ctx context.Context, api *client.Client, req *carillonv1.ListExecutionsRequest, yield func(*carillonv1.Execution, error) bool,
-) bool {
-	isFirst := true
-	for e, err := range api.ListExecutions(ctx, req) {
-		// A server that is too old for workflow runs or for suspensions has none.
-		switch isTooOld := isFirst && errors.Is(err, client.ErrFailedPrecondition); {
-		case isTooOld && req.State == carillonv1.ExecutionState_EXECUTION_STATE_RUNNING:
-			return true
-		case isTooOld && req.Suspended != nil && !*req.Suspended:
-			req.Suspended = nil
-			return listOne(ctx, api, req, yield)
-		case !yield(e, err) || err != nil:
-			return false
-		}
-		isFirst = false
-	}
-	return true
+	return c.Client.ListExecutions(ctx, &carillonv1.ListExecutionsRequest{
+		Where: f, NewestFirst: isNewestFirst, PageSize: c.PageSize(), WithSummary: true, Stale: c.Stale, MaxStaleness: c.MaxStaleness,
+	})
 }
 
 // mayBeUnfinished reports whether a filter can match an unfinished execution.
 func mayBeUnfinished(f *carillonv1.ExecutionFilter) bool {
 	if len(f.State) > 0 {
-		return slices.ContainsFunc(f.State, selection.IsUnfinished)
+		return slices.Min(f.State) < carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
 	}
 	return f.Since == nil && f.Before == nil || f.Failing || f.Group != "" || f.GetSuspended()
 }
@@ -157,12 +132,15 @@ func showLatest(
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout")/3)
 	defer cancel()
 	c.MuteWarning("events_trimmed")
-	lists := []executionList{list(ctx, c, f, true)}
+	var lists []executionList
 	if mayBeUnfinished(f) {
-		unfinished := proto.CloneOf(f)
-		unfinished.State = unfinishedStates
-		lists = slices.Insert(lists, 0, list(ctx, c, unfinished, false))
+		for _, state := range unfinishedStates {
+			inState := proto.CloneOf(f)
+			inState.State = []carillonv1.ExecutionState{state}
+			lists = append(lists, list(ctx, c, inState, false))
+		}
 	}
+	lists = append(lists, list(ctx, c, f, true))
 	for _, part := range lists {
 		for e, err := range part {
 			switch {
@@ -179,6 +157,7 @@ func showLatest(
 	return true
 }
 
+// unfinishedStates are in the order in which a long table shows them.
 var unfinishedStates = []carillonv1.ExecutionState{
 	carillonv1.ExecutionState_EXECUTION_STATE_LEASED, carillonv1.ExecutionState_EXECUTION_STATE_RUNNING,
 	carillonv1.ExecutionState_EXECUTION_STATE_RETRYING, carillonv1.ExecutionState_EXECUTION_STATE_READY,

@@ -2,7 +2,6 @@ package jobs
 
 import (
 	"context"
-	"errors"
 	"iter"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
@@ -10,7 +9,6 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/output"
 	"github.com/carillon-scheduler/carillon/cli/internal/selection"
-	"github.com/carillon-scheduler/carillon/client"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -31,21 +29,8 @@ func historyCommand() *cmd.Command {
 	}
 }
 
-// readInOrder calls read with the order that the output needs. A table falls back to the oldest first if the server is too old.
-func readInOrder[T any](c *cmd.Call, read func(isNewestFirst bool) (T, bool, error)) (all T, more bool, err error) {
-	if c.Print.JSON {
-		return read(c.Bool("newest-first"))
-	}
-	all, more, err = read(true)
-	if !errors.Is(err, client.ErrFailedPrecondition) {
-		return all, more, err
-	}
-	all, more, err = read(false)
-	if more {
-		c.Print.Warnf("the server is too old to list the latest first, so these are the oldest; use --limit 0 to see all")
-	}
-	return all, more, err
-}
+// wantsNewestFirst reports the order in which the output needs a job's past.
+func wantsNewestFirst(c *cmd.Call) bool { return !c.Print.JSON || c.Bool("newest-first") }
 
 // jobHistory prints a job's history as one JSON document or as a table with a row per attempt. The pages are merged in memory,
 // so reading stops once --limit entries have been read.
@@ -57,9 +42,7 @@ func jobHistory(ctx context.Context, c *cmd.Call) error {
 	if selection.IsEmpty(filter) {
 		filter = nil
 	}
-	all, more, err := readInOrder(c, func(isNewestFirst bool) (*carillonv1.GetJobHistoryResponse, bool, error) {
-		return readHistory(ctx, c, filter, isNewestFirst)
-	})
+	all, more, err := readHistory(ctx, c, filter, wantsNewestFirst(c))
 	if err != nil {
 		return err
 	}

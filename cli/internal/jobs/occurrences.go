@@ -48,15 +48,12 @@ func jobOccurrences(ctx context.Context, c *cmd.Call) error {
 	if req.To, req.ToLocal, err = flags.ReadRangeEnd(c.Context, "to", userinput.ParseEnd); err != nil {
 		return err
 	}
-	all, more, err := readInOrder(c, func(isNewestFirst bool) (*carillonv1.ListOccurrencesResponse, bool, error) {
-		req.NewestFirst = isNewestFirst
-		all, more, err := readOccurrences(ctx, c, proto.CloneOf(req))
-		if err == nil && isNewestFirst && !c.Bool("newest-first") && looksAhead(all) {
-			req.NewestFirst = false
-			return readOccurrences(ctx, c, req)
-		}
-		return all, more, err
-	})
+	req.NewestFirst = wantsNewestFirst(c)
+	all, more, err := readOccurrences(ctx, c, proto.CloneOf(req))
+	if err == nil && req.NewestFirst && !c.Bool("newest-first") && looksAhead(all) {
+		req.NewestFirst = false
+		all, more, err = readOccurrences(ctx, c, req)
+	}
 	if err != nil {
 		return err
 	}

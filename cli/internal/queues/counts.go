@@ -26,18 +26,14 @@ func readyText(b *carillonv1.QueueBacklog) string {
 
 // stateTexts formats a queue's numbers of running, retrying and dead executions.
 func stateTexts(b *carillonv1.QueueBacklog) (running, retrying, dead string) {
-	switch {
-	case b == nil: // the caller may not read all tenants
+	if b == nil { // the caller may not read all tenants
 		return cell.Hidden, cell.Hidden, cell.Hidden
-	case b.GetCountTime() == nil: // the server is too old to count them
-		return "-", "-", "-"
 	}
 	return cell.Count(b.GetRunning(), b.GetRunningIsMore()), cell.Count(b.GetRetrying(), b.GetRetryingIsMore()),
 		cell.Count(b.GetDead(), b.GetDeadIsMore())
 }
 
-// sequenceTexts formats a queue's numbers of blocked executions and stalled sequences. It has dashes if there are none, which is
-// also how a server responds that is too old to count them.
+// sequenceTexts formats a queue's numbers of blocked executions and stalled sequences. It has dashes if there are none.
 func sequenceTexts(b *carillonv1.QueueBacklog) (blocked, stalled string) {
 	switch {
 	case b == nil:

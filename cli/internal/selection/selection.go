@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -20,22 +22,22 @@ var filters = []flags.Flag{
 		"cancelled, expired or skipped").Sets("where.state"),
 	flags.Bool("failing", "Select dead letters, and unfinished executions whose last attempt failed"),
 	flags.String("group", "Select the failure group with this `ID`, as shown by 'carillon executions groups'").
-		Sets("where.group", "dead_group", "group"),
+		Sets("where.group"),
 	flags.String("error-contains", "Select executions whose error contains `TEXT` (case-sensitive)").
-		Sets("where.error_contains", "filter.error_contains", "error_contains"),
+		Sets("where.error_contains"),
 	flags.PastTime("since", "Select executions that finished from this `TIME` on: a duration ago such as 1h, or an instant. With --state, "+
 		"--failing or --group, the time of an unfinished one is the end of its last attempt, or else when it was due").
-		Sets("where.since", "finished_since"),
+		Sets("where.since"),
 	flags.PastTime("before", "Select executions before this `TIME`, as for --since").
-		Sets("where.before", "finished_before", "filter.dead_before", "dead_before", "before"),
+		Sets("where.before"),
 	flags.Labels("Select by this label of the job: `KEY=VALUE`, or KEY for any value; repeatable").Sets("where.label"),
 	flags.String("prefix", "Select by this `PREFIX` of the job's ID").Sets("where.id_prefix"),
-	flags.String("handler", "Select executions whose header 'handler' has this `NAME`").Sets("where.handler", "handler"),
+	flags.String("handler", "Select executions whose header 'handler' has this `NAME`").Sets("where.handler"),
 	flags.String("kind", "Select this `KIND`: schedule, trigger, backfill or step; finished steps are listed only with step").
-		Sets("where.kind", "kind"),
-	flags.String("sequence-key", "Select executions with this sequence `KEY`").Sets("where.sequence_key", "sequence.key", "sequence_key"),
+		Sets("where.kind"),
+	flags.String("sequence-key", "Select executions with this sequence `KEY`").Sets("where.sequence_key"),
 	flags.Bool("suspended", "Select executions that sleep or wait for a signal or child, which --state retrying leaves out").
-		Sets("suspended"),
+		Sets("where.suspended"),
 	flags.String("dead-reason", "Select dead letters by `REASON`: failed, poisoned (too many consecutive lost leases), or restored "+
 		"(from a backup)").Sets("where.dead_reason"),
 }
@@ -118,6 +120,16 @@ func ReadDead(c *cmd.Call) (*v1.ExecutionFilter, error) {
 	}
 	f.State, f.Failing = []v1.ExecutionState{v1.ExecutionState_EXECUTION_STATE_DEAD}, false
 	return f, nil
+}
+
+// IsEmpty reports whether f selects its whole tenant.
+func IsEmpty(f *v1.ExecutionFilter) bool {
+	return proto.Equal(f, &v1.ExecutionFilter{Tenant: f.Tenant})
+}
+
+// HasOnlyStates reports whether f selects all executions of its tenant that are in its states.
+func HasOnlyStates(f *v1.ExecutionFilter) bool {
+	return proto.Equal(f, &v1.ExecutionFilter{Tenant: f.Tenant, State: f.State})
 }
 
 // IsOnlyDead reports whether DEAD is the filter's only state.

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 // terminal is a pseudo-terminal and the side that a person types at.
@@ -49,7 +49,7 @@ func TestPruneAsksAtATerminal(t *testing.T) {
 		{"no\n", "--prune", "", 1},
 		{"", "--yes", "deleted job-001\n0 created, 0 updated, 1 unchanged, 1 deleted\n", 0},
 	} {
-		server := fake.NewServer()
+		server := faulty.Start(t)
 		applied(t, server, manyJobs(2, "a"))
 		file := t.TempDir() + "/one.yaml"
 		if err := os.WriteFile(file, []byte(manyJobs(1, "a")), 0o600); err != nil {
@@ -74,7 +74,7 @@ func TestPruneAsksAtATerminal(t *testing.T) {
 
 // At a terminal an apply shows on standard error how far it is; elsewhere it says nothing.
 func TestApplyShowsHowFarItIs(t *testing.T) {
-	server := fake.NewServer()
+	server := faulty.Start(t)
 	file := t.TempDir() + "/jobs.yaml"
 	if err := os.WriteFile(file, []byte(manyJobs(40, "a")), 0o600); err != nil {
 		t.Fatal(err)

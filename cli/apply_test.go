@@ -11,7 +11,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -24,13 +24,13 @@ func manyJobs(n int, queue string) string {
 	return b.String()
 }
 
-func applied(t *testing.T, server *fake.Server, file string, args ...string) string {
+func applied(t *testing.T, server *faulty.Server, file string, args ...string) string {
 	t.Helper()
 	return session(t.Context(), server, append([]string{"apply", "-f", "-", "--timeout", "2s"}, args...), strings.NewReader(file))
 }
 
 // isChange says whether a call changes a job.
-func isChange(call fake.Call) bool {
+func isChange(call faulty.Call) bool {
 	put, ok := call.Request.(*carillonv1.PutJobRequest)
 	return ok && !put.GetValidateOnly()
 }
@@ -39,7 +39,7 @@ func isChange(call fake.Call) bool {
 // nothing is pruned.
 func TestApplyOverwritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := faulty.Start(t)
 		applied(t, server, manyJobs(3, "a")+"---\nid: stale\nlabels: {team: data}\nschedule: {every: {interval: 1h}}\n")
 		race := sync.OnceFunc(func() {
 			for _, args := range [][]string{
@@ -51,7 +51,7 @@ func TestApplyOverwritesNothing(t *testing.T) {
 				}
 			}
 		})
-		server.Before(func(_ context.Context, call fake.Call) error {
+		server.Before(func(_ context.Context, call faulty.Call) error {
 			if isChange(call) {
 				race()
 			}
@@ -80,21 +80,21 @@ exit 4
 // An apply that was cut off, and whose last answers were lost, goes on when it is run again, and then has nothing to do.
 func TestApplyThatWasInterruptedGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := faulty.Start(t)
 		var changes atomic.Int32
-		server.After(func(_ context.Context, call fake.Call) error {
+		server.After(func(_ context.Context, call faulty.Call) error {
 			if !isChange(call) {
 				return nil
 			}
 			if changes.Add(1) > 100 {
-				return fake.Fail(connect.CodeUnavailable, "gone")
+				return faulty.Fail(connect.CodeUnavailable, "gone")
 			}
 			return nil
 		})
 		// After it has lost those responses, the server stays down for the retries.
-		server.Before(func(context.Context, fake.Call) error {
+		server.Before(func(context.Context, faulty.Call) error {
 			if changes.Load() > 100 {
-				return fake.Fail(connect.CodeUnavailable, "gone")
+				return faulty.Fail(connect.CodeUnavailable, "gone")
 			}
 			return nil
 		})
@@ -120,10 +120,10 @@ func TestApplyThatWasInterruptedGoesOn(t *testing.T) {
 // A server that is down while the jobs are compared leaves everything as it is.
 func TestApplyDoesNothingBeforeAllIsCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
-		server.Before(func(_ context.Context, call fake.Call) error {
+		server := faulty.Start(t)
+		server.Before(func(_ context.Context, call faulty.Call) error {
 			if put, ok := call.Request.(*carillonv1.PutJobRequest); ok && put.GetId() == "job-009" {
-				return fake.Fail(connect.CodeUnavailable, "gone")
+				return faulty.Fail(connect.CodeUnavailable, "gone")
 			}
 			return nil
 		})

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"net/http"
-	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
@@ -14,10 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
-	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 // A purge whose answer is lost is tried again and gets that answer. A new purge of the same id is a failure.
@@ -25,16 +20,17 @@ func TestPurgeByIDFailsOnlyIfThereWasNoDeadLetter(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := startAt(t, scriptEpoch)
 		run := func(line string) string { return session(t.Context(), server, words(line), nil) }
 		run("jobs create --id a --in 0s --max-attempts 1")
+		advance(t, server, "1ms")
 		runWorker(t, server, true)
-		const purge = "dead-letters purge default~a~1~s~946684800000"
-		server.After(func(_ context.Context, call fake.Call) error {
+		const purge = "dead-letters purge default~a~1~s~946684800001"
+		server.After(func(_ context.Context, call faulty.Call) error {
 			if call.Method != "PurgeDeadLetters" || call.N > 1 {
 				return nil
 			}
-			return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+			return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 		})
 		if out := run(purge); !strings.Contains(out, "purged     1") || strings.Contains(out, "exit") {
 			t.Errorf("tried again:\n%s", out)
@@ -49,7 +45,7 @@ func TestAnEmptyTenantPurgesNothing(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", "")
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := startAt(t, scriptEpoch)
 		out := session(t.Context(), server, words("dead-letters purge --all --tenant="), nil)
 		if !strings.Contains(out, "--tenant or CARILLON_TENANT is empty") || server.Calls("PurgeDeadLetters") != 0 {
 			t.Errorf("it said:\n%s", out)
@@ -61,12 +57,12 @@ func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
-		server.After(func(_ context.Context, call fake.Call) error {
+		server := startAt(t, scriptEpoch)
+		server.After(func(_ context.Context, call faulty.Call) error {
 			if call.Method != "RequeueDeadLetters" {
 				return nil
 			}
-			return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+			return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 		})
 		out := session(t.Context(), server, words("dead-letters requeue --before -1h"), nil)
 		if !regexp.MustCompile(`--request-id \S+ --before 1999-12-31T23:00:00Z to see its progress`).MatchString(out) {
@@ -75,28 +71,14 @@ func TestARequeueWithoutAnAnswerSaysHowToAskAgain(t *testing.T) {
 	})
 }
 
-// endlessPurge is a server, and the transport to it, whose purge never finishes.
-type endlessPurge struct {
-	carillonv1connect.UnimplementedExecutionServiceHandler
-}
-
-func (endlessPurge) PurgeDeadLetters(context.Context, *carillonv1.PurgeDeadLettersRequest) (*carillonv1.PurgeDeadLettersResponse, error) {
-	return &carillonv1.PurgeDeadLettersResponse{Task: &carillonv1.Task{Id: "r", DoneCount: 7}}, nil
-}
-
-func (s endlessPurge) Do(req *http.Request) (*http.Response, error) {
-	_, handler := testrpc.Service(carillonv1connect.RegisterExecutionServiceHandler, s)
-	out := httptest.NewRecorder()
-	handler.ServeHTTP(out, req)
-	return out.Result(), nil
-}
-
 func TestAPurgeThatOutlastsTheWaitSaysOnceThatItGoesOn(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
 		var out, said strings.Builder
-		p := &invocation{stdout: &out, stderr: &said, transport: endlessPurge{}}
+		server := faulty.Start(t)
+		server.Before(replies(t, "PurgeDeadLetters", `{"task": {"id": "r", "doneCount": 7}}`))
+		p := &invocation{stdout: &out, stderr: &said, transport: server}
 		code := p.run(t.Context(), words("carillon dead-letters purge --all --request-id r --timeout 3s"))
 		if code != exit.Unavailable || !strings.Contains(out.String(), "purged     7") {
 			t.Errorf("exit %d after:\n%s", code, &out)
@@ -112,15 +94,18 @@ func TestAnExportTakesAsLongAsItTakes(t *testing.T) {
 	unsetenv(t, "CARILLON_ADDR")
 	t.Setenv("CARILLON_TENANT", connection.DefaultTenant)
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := startAt(t, scriptEpoch)
 		run := func(line string) string { return session(t.Context(), server, words(line), nil) }
 		const n = 101 // two pages
 		for range n {
 			run("jobs create --in 0s --max-attempts 1")
-			runWorker(t, server, true)
 		}
-		server.Before(func(context.Context, fake.Call) error {
-			time.Sleep(2 * time.Second)
+		advance(t, server, "1ms")
+		runWorker(t, server, true)
+		server.Before(func(_ context.Context, call faulty.Call) error {
+			if call.Method == "ListExecutions" {
+				time.Sleep(2 * time.Second)
+			}
 			return nil
 		})
 		began := time.Now()

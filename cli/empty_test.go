@@ -14,7 +14,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 // leafCommands returns every command that has no subcommands, by its name without "carillon".
@@ -133,7 +133,7 @@ func TestEmptySelectorsAreRefused(t *testing.T) {
 
 func TestEmptyValuesThatMeanSomethingAreAccepted(t *testing.T) {
 	t.Setenv("CARILLON_TENANT", "") // the flag overrides it
-	server := fake.NewServer()
+	server := faulty.Start(t)
 	for _, line := range []string{
 		"jobs create --id a --cron @daily --payload x --fairness-key k --label empty=",
 		"jobs update a --payload '' --fairness-key '' --content-type '' --exclude-weekdays ''",

@@ -15,7 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 func writeFile(t *testing.T, name, body string) string {
@@ -49,19 +49,19 @@ func TestPruneRefusesWhatAFailedExportLeaves(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "other.yaml"), otherJob)
 	const n = 2 * jobfiles.ExportBlock
-	server := fake.NewServer()
+	server := faulty.Start(t)
 	applied(t, server, manyJobs(n, "a"))
 	for _, format := range []string{"table", "json"} {
-		for name, fails := range map[string]func(call fake.Call) bool{
-			"at once": func(fake.Call) bool { return true },
-			"near the end": func(call fake.Call) bool {
+		for name, fails := range map[string]func(call faulty.Call) bool{
+			"at once": func(faulty.Call) bool { return true },
+			"near the end": func(call faulty.Call) bool {
 				r, ok := call.Request.(interface{ GetId() string })
 				return ok && r.GetId() == "job-100"
 			},
 		} {
-			server.Before(func(_ context.Context, call fake.Call) error {
+			server.Before(func(_ context.Context, call faulty.Call) error {
 				if fails(call) {
-					return fake.Fail(connect.CodePermissionDenied, "no")
+					return faulty.Fail(connect.CodePermissionDenied, "no")
 				}
 				return nil
 			})
@@ -96,14 +96,15 @@ func TestCommandsStopWaitingForSilentInput(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			stdin, writer := io.Pipe()
 			defer writer.Close()
+			server := faulty.Start(t)
 			began := time.Now()
-			out := session(t.Context(), fake.NewServer(), words(line), stdin)
+			out := session(t.Context(), server, words(line), stdin)
 			if time.Since(began) != c.after || !strings.HasSuffix(out, "raise "+c.flag+"\nexit 1\n") {
 				t.Errorf("%s after %s:\n%s", line, time.Since(began), out)
 			}
 			ctx, interrupt := context.WithCancel(t.Context())
 			time.AfterFunc(time.Second, interrupt)
-			if out := session(ctx, fake.NewServer(), words(line), stdin); !strings.HasSuffix(out, "exit 130\n") {
+			if out := session(ctx, server, words(line), stdin); !strings.HasSuffix(out, "exit 130\n") {
 				t.Errorf("%s, interrupted:\n%s", line, out)
 			}
 		})
@@ -120,7 +121,7 @@ func TestSlowInputIsReadForAsLongAsItArrives(t *testing.T) {
 				_, _ = io.WriteString(writer, line) // the output shows whether it arrived
 			}
 		}()
-		if out := session(t.Context(), fake.NewServer(), words("apply -f -"), stdin); !strings.HasPrefix(out, "created other\n") {
+		if out := session(t.Context(), faulty.Start(t), words("apply -f -"), stdin); !strings.HasPrefix(out, "created other\n") {
 			t.Error(out)
 		}
 	})
@@ -140,7 +141,7 @@ func TestImportGivesUpOnALineWithoutEnd(t *testing.T) {
 	const job = "\n" + `{"id": "a", "schedule": {"delay": "5s"}}`
 	for size, want := range map[int64]string{64<<20 - 1: "accepted  1", 64 << 20: "no line end within 67108864 bytes"} {
 		stdin := io.MultiReader(io.LimitReader(letters{}, size), strings.NewReader(job))
-		if out := session(t.Context(), fake.NewServer(), words("jobs import -"), stdin); !strings.Contains(out, want) {
+		if out := session(t.Context(), faulty.Start(t), words("jobs import -"), stdin); !strings.Contains(out, want) {
 			t.Errorf("a line of %d bytes:\n%s", size, out)
 		}
 	}

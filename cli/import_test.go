@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,10 +18,8 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/jobfiles"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // lines is a file of n jobs, every other one without id.
@@ -39,7 +35,7 @@ func lines(n int) string {
 	return b.String()
 }
 
-func jobsOf(t *testing.T, server *fake.Server) int {
+func jobsOf(t *testing.T, server *faulty.Server) int {
 	t.Helper()
 	c, err := client.New("", client.WithTransport(server))
 	if err != nil {
@@ -64,11 +60,11 @@ func TestImportThatWasInterruptedGoesOnAndDuplicatesNothing(t *testing.T) {
 		if err := os.WriteFile(file, []byte(lines(3500)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		server := fake.NewServer()
+		server := faulty.Start(t)
 		// The second batch is applied, but its answer and all later ones are lost.
-		server.After(func(_ context.Context, call fake.Call) error {
+		server.After(func(_ context.Context, call faulty.Call) error {
 			if call.N >= 2 {
-				return fake.Fail(connect.CodeUnavailable, "gone")
+				return faulty.Fail(connect.CodeUnavailable, "gone")
 			}
 			return nil
 		})
@@ -91,11 +87,11 @@ func TestImportThatWasInterruptedGoesOnAndDuplicatesNothing(t *testing.T) {
 
 func TestImportSendsAgainWhatIsShedForAsLongAsThereIsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := faulty.Start(t)
 		var shed atomic.Int32
-		server.Before(func(_ context.Context, call fake.Call) error {
+		server.Before(func(_ context.Context, call faulty.Call) error {
 			if shed.Add(1) <= 5 {
-				return fake.Fail(connect.CodeResourceExhausted, "full", hint(time.Second))
+				return faulty.Fail(connect.CodeResourceExhausted, "full", hint(time.Second))
 			}
 			return nil
 		})
@@ -106,44 +102,35 @@ func TestImportSendsAgainWhatIsShedForAsLongAsThereIsProgress(t *testing.T) {
 	})
 }
 
-// slowIntake takes 6 s for a batch. Of its first it takes nothing, of its second the first half.
-type slowIntake struct {
-	carillonv1connect.UnimplementedJobServiceHandler
-	calls int
-}
-
-func (s *slowIntake) BatchCreateJobs(
-	_ context.Context, req *carillonv1.BatchCreateJobsRequest,
-) (*carillonv1.BatchCreateJobsResponse, error) {
+// slowIntake takes 6 s for a batch. It rejects all items of the first, and the second half of the second.
+func slowIntake(_ context.Context, call faulty.Call) error {
+	req, ok := call.Request.(*carillonv1.BatchCreateJobsRequest)
+	if !ok {
+		return nil
+	}
 	time.Sleep(6 * time.Second)
-	s.calls++
+	if call.N > 2 {
+		return nil
+	}
+	full := &carillonv1.ItemError{Code: "resource_exhausted", Message: "full", RetryAfter: durationpb.New(0)}
 	res := new(carillonv1.BatchCreateJobsResponse)
-	for i := range req.GetItems() {
-		result := new(carillonv1.BatchCreateJobsResult)
-		if s.calls == 1 || s.calls == 2 && i >= len(req.GetItems())/2 {
-			full := &carillonv1.ItemError{Code: "resource_exhausted", Message: "full", RetryAfter: durationpb.New(0)}
-			result.Result = &carillonv1.BatchCreateJobsResult_Error{Error: full}
-		} else {
+	for i := range req.Items {
+		result := &carillonv1.BatchCreateJobsResult{Result: &carillonv1.BatchCreateJobsResult_Error{Error: full}}
+		if call.N == 2 && i < len(req.Items)/2 {
 			result.Result = &carillonv1.BatchCreateJobsResult_Receipt{Receipt: &carillonv1.JobReceipt{Id: "a"}}
 		}
 		res.Results = append(res.Results, result)
 	}
-	return res, nil
-}
-
-// Do serves a request in the caller's goroutine.
-func (s *slowIntake) Do(req *http.Request) (*http.Response, error) {
-	_, handler := testrpc.Service(carillonv1connect.RegisterJobServiceHandler, s)
-	out := httptest.NewRecorder()
-	handler.ServeHTTP(out, req.Clone(req.Context()))
-	return out.Result(), nil
+	return faulty.Reply(res)
 }
 
 // The timeout is for what makes no progress: a batch that got part through as it passed has made some.
 func TestImportGoesOnAfterABatchThatGotPartThrough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out, err bytes.Buffer
-		p := &invocation{stdin: strings.NewReader(lines(10)), stdout: &out, stderr: &err, transport: new(slowIntake)}
+		server := faulty.Start(t)
+		server.Before(slowIntake)
+		p := &invocation{stdin: strings.NewReader(lines(10)), stdout: &out, stderr: &err, transport: server}
 		code := p.run(t.Context(), []string{"carillon", "jobs", "import", "-", "--timeout", "10s"})
 		if want := "accepted  10\nbad       0\ncreated   10\nexisting  0\n"; code != 0 || out.String() != want {
 			t.Errorf("exit %d, the import says %s%s", code, out.String(), err.String())
@@ -166,8 +153,8 @@ func (e *endless) Read(b []byte) (int, error) {
 
 func TestImportReadsNoFurtherThanTheServerTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
-		server.Before(func(ctx context.Context, _ fake.Call) error {
+		server := faulty.Start(t)
+		server.Before(func(ctx context.Context, _ faulty.Call) error {
 			<-ctx.Done()
 			return ctx.Err()
 		})
@@ -187,11 +174,12 @@ func TestImportReadsNoFurtherThanTheServerTakes(t *testing.T) {
 
 func TestImportRefusesLinesThatAreTooLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
+		server := faulty.Start(t)
 		long := `{"id":"long","schedule":{"delay":"1s"},"payload":"` + strings.Repeat("A", jobfiles.ImportLineBytes) + "\"}\n"
 		in := io.MultiReader(strings.NewReader(lines(1)), strings.NewReader(long), strings.NewReader(lines(2)))
 		got := session(t.Context(), server, []string{"jobs", "import", "-"}, in)
-		want := "accepted  3\nbad       1\ncreated   3\nexisting  0\n! line 2: line is longer than 2097152 bytes\n! carillon: 1 bad lines\nexit 1\n"
+		want := "accepted  3\nbad       1\ncreated   2\nexisting  1\n" +
+			"! line 2: line is longer than 2097152 bytes\n! carillon: 1 bad lines\nexit 1\n"
 		if got != want {
 			t.Errorf("the import says %s", got)
 		}

@@ -9,7 +9,9 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -20,14 +22,15 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/urfave/cli/v2"
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/cmd"
 	"github.com/carillon-scheduler/carillon/cli/internal/connection"
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -50,13 +53,17 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// TestScripts runs the sessions in testdata against a server in memory, in a bubble of time that begins at 2000-01-01.
+// TestScripts runs each session in testdata against a node of its own, whose virtual clock begins at 2000-01-01.
 //
-//	run        the first line of the input is the command line, the others are its standard input
-//	wait D     lets time pass
-//	work fail  a worker takes what is ready and fails it, or with "work" completes it
-//	virtual T  the server's clock is virtual and stands at an instant
-//	down CODE  the server answers everything with CODE; with "but=N" the first N calls are served; "up" ends that
+//	run           the first line of the input is the command line, the others are its standard input
+//	wait D        advances the node's clock
+//	work fail     a worker takes what is ready and fails it, or with "work" completes it
+//	start         replaces the node by an empty one; it takes clock=INSTANT or clock=system, and shards=N
+//	down CODE     every call fails with CODE; with "but=N" N calls are served first, not counting GetClock
+//	reply METHOD  the next calls of METHOD get the responses in the input, one JSON object on each line; the last one is repeated,
+//	              and the output of run then ends with each different request
+//	up            ends down and reply
+//	damage        verifications report a second replica that differs in shard 3, and one that is unreachable in shard 4
 //
 // Run "go test ./cli -rewrite" to write the answers anew, and read the difference.
 func TestScripts(t *testing.T) {
@@ -69,66 +76,158 @@ func TestScripts(t *testing.T) {
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				server := fake.NewServer()
-				datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
-					return direct(t, server, d)
-				})
+				s := &script{t: t, server: startAt(t, scriptEpoch)}
+				datadriven.RunTest(t, file, s.direct)
 			})
 		})
 	}
 }
 
-func direct(t *testing.T, server *fake.Server, d *datadriven.TestData) string {
+var scriptEpoch = time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// startAt starts a node with a virtual clock, so that the times in a command's output are exact.
+func startAt(t *testing.T, at time.Time) *faulty.Server {
+	return faulty.Start(t, func(cfg *node.Config) { cfg.VirtualClock = at })
+}
+
+type script struct {
+	t      *testing.T
+	server *faulty.Server
+	// down and reply are the hooks of those directives, or nil.
+	down, reply faulty.Hook
+	isDamaged   bool
+	// requests are those of the current command that have had a given reply.
+	requests []string
+}
+
+func (s *script) direct(t *testing.T, d *datadriven.TestData) string {
 	switch d.Cmd {
 	case "run":
 		line, stdin, _ := strings.Cut(d.Input, "\n")
-		return session(t.Context(), server, words(line), strings.NewReader(stdin))
+		s.requests = nil
+		s.server.Before(s.intercept)
+		s.server.After(s.edit)
+		synctest.Wait()
+		out := session(t.Context(), s.server, words(line), strings.NewReader(stdin))
+		return out + strings.Join(slices.Compact(s.requests), "")
 	case "wait":
-		pass, err := time.ParseDuration(d.CmdArgs[0].Key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(pass)
+		advance(t, s.server, d.CmdArgs[0].Key)
 	case "work":
-		return runWorker(t, server, len(d.CmdArgs) > 0)
+		return runWorker(t, s.server, len(d.CmdArgs) > 0)
+	case "start":
+		clock, shards := scriptEpoch.Format(time.RFC3339), 1
+		d.MaybeScanArgs(t, "clock", &clock)
+		d.MaybeScanArgs(t, "shards", &shards)
+		at, _ := time.Parse(time.RFC3339, clock) // "system" gives the zero time
+		s.server = faulty.Start(s.t, func(cfg *node.Config) { cfg.VirtualClock, cfg.Shards = at, shards })
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second))) // however long the node took to start
 	case "down":
-		var code connect.Code
-		if err := code.UnmarshalText([]byte(d.CmdArgs[0].Key)); err != nil {
-			t.Fatal(err)
-		}
-		served := 0
-		if d.HasArg("but") {
-			d.ScanArgs(t, "but", &served)
-		}
-		server.Before(func(context.Context, fake.Call) error {
-			if served--; served >= 0 {
-				return nil
-			}
-			return fake.Fail(code, "the server is down", hint(time.Second))
-		})
-	case "virtual":
-		at, err := time.Parse(time.RFC3339, d.CmdArgs[0].Key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		server.VirtualClock(at)
-	case "zones":
-		at := func(day, hour int) *timestamppb.Timestamp {
-			return timestamppb.New(time.Date(2026, time.March, day, hour, 0, 0, 0, time.UTC))
-		}
-		server.ZonesChanged(&carillonv1.ZoneChange{
-			JobId: "nightly", Tenant: "default", Zone: "Europe/Berlin", FromVersion: "2025c", ToVersion: "2026a",
-			ChangeTime: at(1, 0), OldNext: &carillonv1.FireTime{Time: at(2, 1)}, NewNext: &carillonv1.FireTime{Time: at(2, 2)},
-		}, &carillonv1.ZoneChange{
-			JobId: "last", Tenant: "other", Zone: "Asia/Gaza", FromVersion: "2025c", ToVersion: "2026a",
-			ChangeTime: at(1, 0), OldNext: &carillonv1.FireTime{Time: at(3, 1)},
-		})
+		s.down = down(t, d)
 	case "up":
-		server.Before(nil)
+		s.down, s.reply = nil, nil
+	case "reply":
+		s.reply = replies(t, d.CmdArgs[0].Key, strings.Split(d.Input, "\n")...)
+	case "damage":
+		s.isDamaged = true
 	default:
 		t.Fatalf("%s: unknown directive %q", d.Pos, d.Cmd)
 	}
 	return ""
+}
+
+func (s *script) intercept(ctx context.Context, call faulty.Call) (err error) {
+	if s.down != nil {
+		err = s.down(ctx, call)
+	}
+	if err != nil || s.reply == nil {
+		return err
+	}
+	if err = s.reply(ctx, call); err != nil {
+		s.requests = append(s.requests, "> "+strings.Join(strings.Fields(fmt.Sprint(call.Request)), " ")+"\n")
+	}
+	return err
+}
+
+func down(t *testing.T, d *datadriven.TestData) faulty.Hook {
+	var code connect.Code
+	if err := code.UnmarshalText([]byte(d.CmdArgs[0].Key)); err != nil {
+		t.Fatal(err)
+	}
+	var served atomic.Int64
+	limit := 0
+	d.MaybeScanArgs(t, "but", &limit)
+	return func(_ context.Context, call faulty.Call) error {
+		if call.Method != "GetClock" {
+			served.Add(1)
+		}
+		if limit > 0 && served.Load() <= int64(limit) {
+			return nil
+		}
+		return faulty.Fail(code, "the server is down", hint(time.Second))
+	}
+}
+
+// replies responds to the calls of a method with the given JSON messages, and repeats the last one.
+func replies(t *testing.T, method string, responses ...string) faulty.Hook {
+	kind, err := protoregistry.GlobalTypes.FindMessageByURL("carillon.v1." + method + "Response")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return func(_ context.Context, call faulty.Call) error {
+		if call.Method != method {
+			return nil
+		}
+		res := kind.New().Interface()
+		if err := protojson.Unmarshal([]byte(responses[0]), res); err != nil {
+			t.Error(err)
+		}
+		if len(responses) > 1 {
+			responses = responses[1:]
+		}
+		return faulty.Reply(res)
+	}
+}
+
+// edit fixes the values in a response that are random, or depend on the build or on the node's background work.
+func (s *script) edit(_ context.Context, call faulty.Call) error {
+	switch res := call.Response.(type) {
+	case *carillonv1.GetClusterResponse:
+		res.ClusterId, res.Survival = "c1", nil // survival_test.go covers that table
+		res.Nodes[0].StoreId, res.Nodes[0].Version = "s1", "dev"
+		res.Shards[0].Epoch, res.Shards[0].AppliedIndex = 1, 7
+	case *carillonv1.VerifyClusterResponse:
+		for _, shard := range res.Shards {
+			replica := shard.Replicas[0]
+			shard.Index, replica.Rows, replica.Digest, replica.Chain = 17, 5, "00000000000000aa", "00000000000000bb"
+		}
+		if s.isDamaged {
+			damage(res)
+		}
+	case interface{ GetTenant() *carillonv1.Tenant }:
+		if usage := res.GetTenant().GetUsage(); usage != nil {
+			usage.Counting = false
+		}
+	}
+	return nil
+}
+
+func damage(res *carillonv1.VerifyClusterResponse) {
+	for _, shard := range res.Shards {
+		second := &carillonv1.ReplicaVerification{Node: "n2"}
+		switch shard.Shard {
+		case 3:
+			second.Done, second.ViolationCount = true, 1
+			second.Violations = []*carillonv1.Violation{{Rule: "counter", Row: "m", Detail: "jobs is 2, a recount finds 1"}}
+			shard.Result = carillonv1.VerifyResult_VERIFY_RESULT_WRONG
+			shard.Problems = []string{"replicas have different rows", "1 invariant violations on n2"}
+		case 4:
+			shard.Result = carillonv1.VerifyResult_VERIFY_RESULT_INCOMPLETE
+			shard.Problems = []string{"the replica on n2 was not verified: it is away"}
+		default:
+			continue
+		}
+		shard.Replicas, res.Result = append(shard.Replicas, second), max(res.Result, shard.Result)
+	}
 }
 
 func hint(d time.Duration) *carillonv1.RetryHint {
@@ -150,7 +249,7 @@ func (i *invocation) run(ctx context.Context, args []string) int {
 }
 
 // session is what a command prints, and its exit code if that is not 0. Standard error is marked.
-func session(ctx context.Context, server *fake.Server, args []string, stdin io.Reader) string {
+func session(ctx context.Context, server *faulty.Server, args []string, stdin io.Reader) string {
 	var out, err bytes.Buffer
 	p := &invocation{stdin: stdin, stdout: &out, stderr: &err, transport: server}
 	code := p.run(ctx, append([]string{"carillon"}, args...))
@@ -189,14 +288,21 @@ func words(line string) (args []string) {
 	return args
 }
 
+func advance(t *testing.T, server *faulty.Server, duration string) {
+	t.Helper()
+	if out := session(t.Context(), server, []string{"clock", "advance", duration}, nil); strings.Contains(out, "exit") {
+		t.Fatal(out)
+	}
+}
+
 // runWorker takes what is ready, and returns what it was.
-func runWorker(t *testing.T, server *fake.Server, fail bool) string {
+func runWorker(t *testing.T, server *faulty.Server, fail bool) string {
 	c, err := client.New("", client.WithTransport(server))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var taken strings.Builder
-	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"default", "mail"}, Name: "w1", Concurrency: 1},
 		func(_ context.Context, e *client.Execution) ([]byte, error) {

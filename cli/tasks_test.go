@@ -3,19 +3,15 @@ package cli
 import (
 	"context"
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // wantLine runs a command line and checks its exit code, and its output and errors against a pattern.
@@ -84,42 +80,27 @@ func TestExecutionsRetryEndsTheBackoffAndWarnsOfAPause(t *testing.T) {
 	s.wantLine("executions retry "+id, exit.Precondition, `dead-letters requeue`)
 }
 
-// stalledDelete reports progress once, and interrupts the command when it polls again. A real task ends too soon for that.
-type stalledDelete struct {
-	carillonv1connect.UnimplementedBacklogServiceHandler
-	polls     chan string
-	interrupt func()
-}
-
-func (s stalledDelete) DeleteJobs(ctx context.Context, req *carillonv1.DeleteJobsRequest) (*carillonv1.DeleteJobsResponse, error) {
-	if s.polls <- req.RequestId; len(s.polls) > 1 {
-		s.interrupt()
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-	return &carillonv1.DeleteJobsResponse{Task: &carillonv1.Task{Id: req.RequestId, DoneCount: 5, SeenCount: 7}}, nil
-}
-
+// A real task ends too soon, so the first response is given. The command is interrupted when it polls again.
 func TestAnInterruptedFilterTaskShowsProgressAndHowToResume(t *testing.T) {
 	unsetenv(t, "CARILLON_TENANT")
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	service := stalledDelete{polls: make(chan string, 2), interrupt: interrupt}
-	_, handler := testrpc.Service(carillonv1connect.RegisterBacklogServiceHandler, service)
-	server := httptest.NewUnstartedServer(handler)
-	server.Config.Protocols = new(http.Protocols)
-	server.Config.Protocols.SetUnencryptedHTTP2(true)
-	server.Start()
-	defer server.Close()
-
-	var out, errs strings.Builder
-	code := Run(ctx, slices.Concat([]string{"carillon", "--addr", server.URL}, words("jobs delete --all")), strings.NewReader(""), &out, &errs)
-	if len(service.polls) != 2 {
-		t.Fatalf("exit %d after %d calls:\n%s", code, len(service.polls), errs.String())
-	}
-	id := <-service.polls
-	if code != exit.Interrupted || id != <-service.polls || !strings.Contains(errs.String(), "Task "+id+": 5 deleted so far, 7 looked at.") ||
-		!strings.Contains(errs.String(), "--request-id "+id) {
-		t.Errorf("exit %d:\n%s%s", code, out.String(), errs.String())
+	server := faulty.Start(t)
+	var ids []string
+	server.Before(func(_ context.Context, call faulty.Call) error {
+		req, ok := call.Request.(*carillonv1.DeleteJobsRequest)
+		if !ok {
+			return nil
+		}
+		ids = append(ids, req.RequestId)
+		if call.N > 1 {
+			interrupt()
+		}
+		return faulty.Reply(&carillonv1.DeleteJobsResponse{Task: &carillonv1.Task{Id: req.RequestId, DoneCount: 5, SeenCount: 7}})
+	})
+	out := session(ctx, server, words("jobs delete --all"), strings.NewReader(""))
+	if len(ids) != 2 || ids[0] != ids[1] || !strings.Contains(out, "! Task "+ids[0]+": 5 deleted so far, 7 looked at.") ||
+		!strings.Contains(out, "--request-id "+ids[0]) || !strings.HasSuffix(out, "exit 130\n") {
+		t.Errorf("after the requests %q:\n%s", ids, out)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 )
 
@@ -38,8 +38,8 @@ func TestCommandTimeoutOnAJobDefinitionGetsAWarning(t *testing.T) {
 
 func TestVerifyRetriesForADayByDefault(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
-		server.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "down") })
+		server := faulty.Start(t)
+		server.Before(func(context.Context, faulty.Call) error { return faulty.Fail(connect.CodeUnavailable, "down") })
 		ctx, interrupt := context.WithCancel(t.Context())
 		time.AfterFunc(time.Minute, interrupt)
 		if out := session(ctx, server, words("cluster verify --shard 0"), nil); !strings.Contains(out, "Retrying for up to 1d") {

@@ -23,7 +23,7 @@ import (
 	"github.com/carillon-scheduler/carillon/cli/internal/flags"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testwait"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -249,8 +249,8 @@ func TestEveryCommandEscapesTheErrorsOfTheServer(t *testing.T) {
 	t.Chdir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		for _, code := range []connect.Code{connect.CodeInvalidArgument, connect.CodeUnavailable} {
-			server := fake.NewServer()
-			server.Before(func(context.Context, fake.Call) error { return fake.Fail(code, unruly) })
+			server := faulty.Start(t)
+			server.Before(func(context.Context, faulty.Call) error { return faulty.Fail(code, unruly) })
 			for _, name := range apiCommands() {
 				args := minimalArgs(name, "x")
 				checkEscaped(t, args, session(t.Context(), server, args, nil))
@@ -267,8 +267,8 @@ func TestSuggestedCommandsAreQuoted(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		server := fake.NewServer()
-		server.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "down") })
+		server := faulty.Start(t)
+		server.Before(func(context.Context, faulty.Call) error { return faulty.Fail(connect.CodeUnavailable, "down") })
 		out := session(t.Context(), server, []string{"dead-letters", "purge", "--all", "--request-id", "it's $HOME"}, nil)
 		if !strings.Contains(out, `--request-id 'it'\''s $HOME' to see its progress`) {
 			t.Error(out)

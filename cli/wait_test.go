@@ -5,22 +5,18 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/carillon-scheduler/carillon/cli/internal/exit"
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // echoOrFail starts a worker that fails the jobs whose id begins with "bad", and returns the payload of the others.
@@ -147,24 +143,16 @@ func TestFailuresAreListedNewestFirstSinceATime(t *testing.T) {
 	}
 }
 
-// A real server trims its events only after a day, so this test uses a mock handler.
+// A server trims its events only after a day, so the response is given.
 func TestFailuresWarnThatOlderEventsWereTrimmed(t *testing.T) {
 	unsetenv(t, "CARILLON_TENANT")
-	knownFrom := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	server := httptest.NewUnstartedServer(testrpc.Unary(carillonv1connect.ActivityServiceListFailuresProcedure,
-		func(context.Context, *carillonv1.ListFailuresRequest) (*carillonv1.ListFailuresResponse, error) {
-			f := &carillonv1.Failure{Time: timestamppb.New(knownFrom.Add(time.Hour))}
-			return &carillonv1.ListFailuresResponse{Failures: []*carillonv1.Failure{f, f}, KnownFrom: timestamppb.New(knownFrom)}, nil
-		}))
-	server.Config.Protocols = new(http.Protocols)
-	server.Config.Protocols.SetUnencryptedHTTP2(true)
-	server.Start()
-	defer server.Close()
+	const failure = `{"time": "2026-01-01T01:00:00Z"}`
+	server := faulty.Start(t)
+	server.Before(replies(t, "ListFailures", `{"failures": [`+failure+`, `+failure+`], "knownFrom": "2026-01-01T00:00:00Z"}`))
 	for limit, warns := range map[string]bool{"1": false, "2": true} {
-		var out, errs strings.Builder
-		code := Run(t.Context(), words("carillon executions failures --addr "+server.URL+" --limit "+limit), nil, &out, &errs)
-		if code != exit.OK || strings.Contains(errs.String(), "before 2026-01-01T00:00:00Z may be missing") != warns {
-			t.Errorf("--limit %s: exit %d\n%s%s", limit, code, &out, &errs)
+		out := session(t.Context(), server, words("executions failures --limit "+limit), nil)
+		if strings.Contains(out, "\nexit ") || strings.Contains(out, "before 2026-01-01T00:00:00Z may be missing") != warns {
+			t.Errorf("--limit %s:\n%s", limit, out)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"os/signal"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -13,15 +14,15 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 // These take the process's signals, which no bubble of time bears.
 
 func TestWorkEndsWithTheCodeOfWhatIsWrong(t *testing.T) {
-	server := fake.NewServer()
-	server.Before(func(context.Context, fake.Call) error {
-		return fake.Fail(connect.CodePermissionDenied, "not yours")
+	server := faulty.Start(t)
+	server.Before(func(context.Context, faulty.Call) error {
+		return faulty.Fail(connect.CodePermissionDenied, "not yours")
 	})
 	const denied = "! carillon: claim executions: permission_denied: not yours\n" +
 		"! 'carillon auth whoami' shows your grants. Check --tenant and the queue, or ask an admin for wider grants.\nexit 7\n"
@@ -50,7 +51,7 @@ func TestWorkEndsInOrder(t *testing.T) {
 	// Whoever listens as well is not ended by a signal.
 	ctx, stop := signal.NotifyContext(t.Context(), syscall.SIGHUP)
 	defer stop()
-	server := fake.NewServer()
+	server := faulty.Start(t)
 	c, err := client.New("", client.WithTransport(server))
 	if err != nil {
 		t.Fatal(err)
@@ -58,9 +59,10 @@ func TestWorkEndsInOrder(t *testing.T) {
 	if _, err := c.Create(ctx, client.Job{ID: "j", Queue: "q", Schedule: client.After(0), Payload: []byte("hello")}); err != nil {
 		t.Fatal(err)
 	}
-	server.Before(func(_ context.Context, call fake.Call) error {
-		if call.Method == "Complete" {
-			return syscall.Kill(syscall.Getpid(), syscall.SIGHUP)
+	hangUp := sync.OnceValue(func() error { return syscall.Kill(syscall.Getpid(), syscall.SIGHUP) })
+	server.Before(func(_ context.Context, call faulty.Call) error {
+		if call.Method == "Complete" || call.Method == "Exchange" {
+			return hangUp()
 		}
 		return nil
 	})

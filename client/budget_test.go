@@ -13,12 +13,12 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 // lateServer refuses connections until it starts.
 type lateServer struct {
-	*fake.Server
+	*faulty.Server
 	starts time.Time
 }
 
@@ -36,18 +36,20 @@ func TestCallsWaitForALeaderUntilTheirTimeout(t *testing.T) {
 		refusal error
 		options []client.Option
 	}{
-		"nodes not started":   {},
-		"no leader":           {refusal: fake.Fail(connect.CodeUnavailable, "no leader", hint(100*time.Millisecond))},
-		"leader lost":         {refusal: fake.Fail(connect.CodeUnavailable, "it may have been applied")},
-		"no leader, unmerged": {fake.Fail(connect.CodeUnavailable, "no leader", hint(time.Millisecond)), []client.Option{client.WithoutMerging()}},
+		"nodes not started": {},
+		"no leader":         {refusal: faulty.Fail(connect.CodeUnavailable, "no leader", hint(100*time.Millisecond))},
+		"leader lost":       {refusal: faulty.Fail(connect.CodeUnavailable, "it may have been applied")},
+		"no leader, unmerged": {
+			faulty.Fail(connect.CodeUnavailable, "no leader", hint(time.Millisecond)), []client.Option{client.WithoutMerging()},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, ready := &lateServer{Server: fake.NewServer()}, time.Now().Add(outage)
+				s, ready := &lateServer{Server: faulty.Start(t)}, time.Now().Add(outage)
 				if test.refusal == nil {
 					s.starts = ready
 				}
-				s.Before(func(context.Context, fake.Call) error {
+				s.Before(func(context.Context, faulty.Call) error {
 					if time.Now().Before(ready) {
 						return test.refusal
 					}
@@ -69,9 +71,9 @@ func TestCallsWaitForALeaderUntilTheirTimeout(t *testing.T) {
 }
 
 func TestWaitForALeaderBacksOffAndEndsAsUnavailable(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
-			return fake.Fail(connect.CodeUnavailable, "no leader", hint(time.Millisecond))
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(context.Context, faulty.Call) error {
+			return faulty.Fail(connect.CodeUnavailable, "no leader", hint(time.Millisecond))
 		})
 		began := time.Now()
 		_, err := c.Create(t.Context(), numbered(1))

@@ -12,7 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
+	"github.com/carillon-scheduler/carillon/node"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -21,15 +22,14 @@ import (
 func TestAdvanceClockIsRepeatedIfItsGoalIsAnInstant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Date(2026, 3, 8, 0, 0, 0, 0, time.UTC)
-		s := fake.NewServer()
-		s.VirtualClock(begin)
+		s := faulty.Start(t, func(cfg *node.Config) { cfg.VirtualClock = begin })
 		c, err := client.New("", client.WithTransport(s))
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "AdvanceClock" && call.N%2 == 1 {
-				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+				return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 			}
 			return nil
 		})

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestGeneratedIDsAscend(t *testing.T) {
-	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, _ *faulty.Server, c *client.Client) {
 		shared, last := &client.JobSpec{Schedule: now()}, ""
 		for range 3 {
 			receipt, err := c.CreateJob(t.Context(), shared)
@@ -24,9 +24,9 @@ func TestGeneratedIDsAscend(t *testing.T) {
 }
 
 func TestABatchIsSentAsItIsLeftForAnotherClientToRepeat(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		sent := make(chan *carillonv1.BatchCreateJobsRequest, 1)
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.BatchCreateJobsRequest); ok {
 				sent <- req
 			}
@@ -43,7 +43,13 @@ func TestABatchIsSentAsItIsLeftForAnotherClientToRepeat(t *testing.T) {
 }
 
 func TestOrderedKeysAreNotSentToAServerThatHasNotAllowedThem(t *testing.T) {
-	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.After(func(_ context.Context, call faulty.Call) error {
+			if res, ok := call.Response.(*carillonv1.BatchCreateJobsResponse); ok {
+				res.AcceptsOrderedKeys = false
+			}
+			return nil
+		})
 		for range 2 {
 			item := &carillonv1.CreateJobRequest{Job: &client.JobSpec{Schedule: now()}}
 			_, err := c.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{item}})
@@ -55,8 +61,8 @@ func TestOrderedKeysAreNotSentToAServerThatHasNotAllowedThem(t *testing.T) {
 }
 
 func TestNoIDIsGeneratedForACallersKey(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.After(func(_ context.Context, call fake.Call) error {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.CreateJobRequest); ok && req.GetJob().GetId() != "" {
 				t.Errorf("an id was sent in %v", req)
 			}

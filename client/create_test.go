@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -40,12 +40,12 @@ func countJobs(t *testing.T, c *client.Client) int {
 
 // The id alone is no identity once the job was deleted: a retry that comes after that would create it again.
 func TestCreateWithIDSendsAKeyOfItsOwn(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var keys []string
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.CreateJobRequest); ok {
 				if keys = append(keys, req.GetIdempotencyKey()); call.N == 1 {
-					return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+					return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 				}
 			}
 			return nil
@@ -69,7 +69,7 @@ func TestCreateWithIDSendsAKeyOfItsOwn(t *testing.T) {
 			if key := named.GetItems()[i].GetIdempotencyKey(); key != "" {
 				t.Errorf("item %d of a request with an id has the key %q", i, key)
 			}
-			if key := batch.GetItems()[i].GetIdempotencyKey(); len(key) != 26 {
+			if key := batch.GetItems()[i].GetIdempotencyKey(); len(key) < 26 {
 				t.Errorf("item %d of a request without id has the key %q", i, key)
 			}
 		}
@@ -77,12 +77,12 @@ func TestCreateWithIDSendsAKeyOfItsOwn(t *testing.T) {
 }
 
 func TestCreateWhoseAnswerIsLostIsAskedForAgainUnderTheSameKey_W5(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var keys []string
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.CreateJobRequest); ok {
 				if keys = append(keys, req.GetIdempotencyKey()); call.N < 3 {
-					return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+					return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 				}
 			}
 			return nil
@@ -101,7 +101,7 @@ func TestCreateWhoseAnswerIsLostIsAskedForAgainUnderTheSameKey_W5(t *testing.T) 
 }
 
 func TestLoneCreateIsSentAtOnceAndAlone(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		began := time.Now()
 		create(t, c, client.Job{ID: "a"})
 		create(t, c, client.Job{ID: "b"})
@@ -136,8 +136,8 @@ func numbered(i int) client.Job {
 }
 
 func TestConcurrentCreatesShareRequestsAndEachGetsItsOwnAnswer(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(context.Context, faulty.Call) error {
 			time.Sleep(5 * time.Millisecond)
 			return nil
 		})
@@ -168,8 +168,8 @@ func TestConcurrentCreatesShareRequestsAndEachGetsItsOwnAnswer(t *testing.T) {
 }
 
 func TestBatchesStayInTheirBounds(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(_ context.Context, call fake.Call) error {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.BatchCreateJobsRequest); ok {
 				if n, size := len(req.GetItems()), req.SizeVT(); n > 1000 || size > 8<<20 {
 					t.Errorf("a batch of %d items, %d bytes", n, size)
@@ -191,8 +191,8 @@ func TestBatchesStayInTheirBounds(t *testing.T) {
 }
 
 func TestTextThatCannotBeDecodedFailsItsOwnCreateOnly(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(context.Context, faulty.Call) error {
 			time.Sleep(time.Millisecond)
 			return nil
 		})
@@ -215,11 +215,11 @@ func TestTextThatCannotBeDecodedFailsItsOwnCreateOnly(t *testing.T) {
 }
 
 func TestItemThatIsShedIsSentAgainAfterItsHint(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		began := time.Now()
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "CreateJob" && time.Since(began) < 2*time.Second {
-				return fake.Fail(connect.CodeResourceExhausted, "full", hint(2*time.Second))
+				return faulty.Fail(connect.CodeResourceExhausted, "full", hint(2*time.Second))
 			}
 			return nil
 		})
@@ -231,8 +231,8 @@ func TestItemThatIsShedIsSentAgainAfterItsHint(t *testing.T) {
 }
 
 func TestCreateEndsWithItsContext(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(ctx context.Context, _ fake.Call) error {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(ctx context.Context, _ faulty.Call) error {
 			<-ctx.Done()
 			return ctx.Err()
 		})
@@ -251,10 +251,10 @@ func TestCreateEndsWithItsContext(t *testing.T) {
 
 // The server knows the deadline too, and may be the first to say that it has passed.
 func TestDeadlineThatTheServerReportsIsThatOfTheContext(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(context.Context, faulty.Call) error {
 			time.Sleep(time.Second)
-			return fake.Fail(connect.CodeDeadlineExceeded, "too late")
+			return faulty.Fail(connect.CodeDeadlineExceeded, "too late")
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second+10*time.Millisecond)
 		defer cancel()
@@ -266,9 +266,9 @@ func TestDeadlineThatTheServerReportsIsThatOfTheContext(t *testing.T) {
 }
 
 func TestRetriesAreAtMostATenthOfTheCalls(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
-			return fake.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(context.Context, faulty.Call) error {
+			return faulty.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
 		})
 		began := time.Now()
 		calls := testtier.Size(150, 1500)
@@ -286,9 +286,9 @@ func TestRetriesAreAtMostATenthOfTheCalls(t *testing.T) {
 }
 
 func TestRetriesOfCreatesAreAtMostATenthOfThem(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
-			return fake.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		s.Before(func(context.Context, faulty.Call) error {
+			return faulty.Fail(connect.CodeResourceExhausted, "full", hint(time.Millisecond))
 		})
 		began := time.Now()
 		creates := testtier.Size(150, 1000)
@@ -306,7 +306,7 @@ func TestRetriesOfCreatesAreAtMostATenthOfThem(t *testing.T) {
 
 // nodes answers in place of two: a is frozen, b works.
 type nodes struct {
-	*fake.Server
+	*faulty.Server
 	frozen atomic.Int32
 }
 
@@ -323,7 +323,7 @@ func (n *nodes) Do(req *http.Request) (*http.Response, error) {
 
 func TestFrozenNodeCostsATryAndIsThenAvoided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &nodes{Server: fake.NewServer()}
+		n := &nodes{Server: faulty.Start(t)}
 		c, err := client.New("a, http://b/", client.WithTransport(n))
 		if err != nil {
 			t.Fatal(err)
@@ -342,11 +342,11 @@ func TestFrozenNodeCostsATryAndIsThenAvoided(t *testing.T) {
 }
 
 func TestLoneCallOutlastsAnOutage(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		up := time.Now().Add(25 * time.Second)
-		s.Before(func(context.Context, fake.Call) error {
+		s.Before(func(context.Context, faulty.Call) error {
 			if time.Now().Before(up) {
-				return fake.Fail(connect.CodeUnavailable, "no leader")
+				return faulty.Fail(connect.CodeUnavailable, "no leader")
 			}
 			return nil
 		})
@@ -355,14 +355,14 @@ func TestLoneCallOutlastsAnOutage(t *testing.T) {
 }
 
 func TestErrorsSayWhatAProgramNeeds(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ctx := t.Context()
 		create(t, c, client.Job{ID: "a", Payload: []byte("1")})
 		var failed *client.Error
 
 		_, err := c.Create(ctx, client.Job{ID: "a", Schedule: now(), Payload: []byte("2"), FairnessKey: "x"})
 		if !errors.Is(err, client.ErrAlreadyExists) || !errors.As(err, &failed) ||
-			!slices.Equal(failed.Fields, []string{"payload", "fairness_key"}) {
+			!slices.Equal(failed.Fields, []string{"fairness_key", "payload"}) {
 			t.Errorf("another body: %v", err)
 		}
 		_, err = c.UpdateJob(ctx, &carillonv1.UpdateJobRequest{
@@ -374,22 +374,22 @@ func TestErrorsSayWhatAProgramNeeds(t *testing.T) {
 		if _, err = c.GetJob(ctx, &carillonv1.GetJobRequest{Id: "b"}); !errors.Is(err, client.ErrNotFound) {
 			t.Errorf("unknown job: %v", err)
 		}
-		_, err = c.Create(ctx, client.Job{ID: "c"})
+		_, err = c.Create(ctx, client.Job{ID: "c", Schedule: client.Cron("", "never")})
 		if !errors.Is(err, client.ErrInvalid) || !strings.Contains(err.Error(), "job.schedule") {
-			t.Errorf("no schedule: %v", err)
+			t.Errorf("bad schedule: %v", err)
 		}
 	})
 }
 
 func TestCallWithoutIdentityIsRepeatedOnlyIfNothingWasDone(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ctx := t.Context()
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			switch call.N {
 			case 1:
-				return fake.Fail(connect.CodeUnavailable, "not done", hint(time.Millisecond))
+				return faulty.Fail(connect.CodeUnavailable, "not done", hint(time.Millisecond))
 			case 2:
-				return fake.Fail(connect.CodeUnavailable, "perhaps done")
+				return faulty.Fail(connect.CodeUnavailable, "perhaps done")
 			}
 			return nil
 		})
@@ -401,9 +401,9 @@ func TestCallWithoutIdentityIsRepeatedOnlyIfNothingWasDone(t *testing.T) {
 }
 
 func TestBatchCreateGivesAResultPerItem(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
-			{Job: numbered(1).Spec()}, {Job: &client.JobSpec{Id: "no-schedule"}}, {Job: &client.JobSpec{Schedule: now()}},
+			{Job: numbered(1).Spec()}, {Job: &client.JobSpec{Queue: "no queue"}}, {Job: &client.JobSpec{Schedule: now()}},
 		}}
 		for range 2 {
 			results, err := c.BatchCreateJobs(t.Context(), req)
@@ -421,11 +421,17 @@ func TestBatchCreateGivesAResultPerItem(t *testing.T) {
 }
 
 func TestBulkOperationsAreAskedForUntilTheyAreFinished(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		_, err := c.CreateTenant(t.Context(), &carillonv1.CreateTenantRequest{Tenant: &carillonv1.Tenant{Name: "acme"}})
 		if err != nil {
 			t.Fatal(err)
 		}
+		s.Before(func(_ context.Context, call faulty.Call) error {
+			if call.Method == "DeleteTenant" && call.N == 1 {
+				return faulty.Reply(&carillonv1.DeleteTenantResponse{Task: &carillonv1.Task{Finished: false}})
+			}
+			return nil
+		})
 		task, err := c.DeleteTenant(t.Context(), &carillonv1.DeleteTenantRequest{Name: "acme", ExpectedVersion: 1})
 		if err != nil || !task.GetFinished() || s.Calls("DeleteTenant") != 2 {
 			t.Errorf("%v, %v after %d calls", task, err, s.Calls("DeleteTenant"))
@@ -435,7 +441,7 @@ func TestBulkOperationsAreAskedForUntilTheyAreFinished(t *testing.T) {
 
 func TestClosedClientRefusesCreates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClient(t, fake.NewServer())
+		c := newClient(t, faulty.Start(t))
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}

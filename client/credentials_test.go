@@ -20,7 +20,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -180,16 +180,16 @@ func TestBadTokensAreRefusedWithoutBeingQuoted(t *testing.T) {
 
 func TestAWorkerKeepsItsResultWhileItsCredentialsAreRefused(t *testing.T) {
 	for _, code := range []connect.Code{connect.CodeUnauthenticated, connect.CodePermissionDenied} {
-		in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 			c, err := client.New("", client.WithTransport(s), client.WithToken("token"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
 			var refusing atomic.Bool
-			s.Before(func(context.Context, fake.Call) error {
+			s.Before(func(context.Context, faulty.Call) error {
 				if refusing.Load() {
-					return fake.Fail(code, "refused")
+					return faulty.Fail(code, "refused")
 				}
 				return nil
 			})

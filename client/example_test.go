@@ -12,15 +12,15 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // Creating the same job twice returns the same receipt. Creating a different job with
 // the same id fails, and the error names the fields that differ.
 func ExampleClient_Create() {
-	// Against a real server: client.New("127.0.0.1:7070").
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -52,7 +52,9 @@ func ExampleClient_Create() {
 // A worker runs until its context is cancelled. Here the first attempt fails and is
 // retried.
 func ExampleWorker() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -90,7 +92,9 @@ func ExampleHandle() {
 	type Receipt struct {
 		Parts int `json:"parts"`
 	}
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -134,7 +138,9 @@ func ExampleHandle() {
 // A handler saves its progress, so that a retry resumes where the failed attempt
 // stopped.
 func ExampleCheckpoint() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -173,7 +179,9 @@ func ExampleCheckpoint() {
 
 // ListJobs returns an iterator that fetches pages as the loop needs them.
 func ExampleClient_ListJobs() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -199,7 +207,9 @@ func ExampleClient_ListJobs() {
 // saving time skips 02:30 in New York; a preview shows the effect before the job is
 // created.
 func ExampleCron() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -231,8 +241,9 @@ func ExampleCron() {
 
 // This example enqueues a job and runs it with a worker.
 func Example() {
-	// Against a real server: client.New("127.0.0.1:7070").
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -260,7 +271,9 @@ func Example() {
 // An idempotency key derived from your own data makes it safe to repeat a create, for
 // example when the program crashed before it could record the receipt.
 func ExampleClient_Create_idempotencyKey() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -283,7 +296,9 @@ func ExampleClient_Create_idempotencyKey() {
 // The handler's error decides what happens next. An ordinary error is retried according
 // to the job's retry policy, and a NonRetryable error makes a dead letter immediately.
 func ExampleRetryPolicy() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -319,13 +334,15 @@ func ExampleRetryPolicy() {
 
 // Use errors.Is for the kind of an error and errors.As for its details.
 func ExampleError() {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
+	server := startServer()
+	defer server.Close()
+	c, err := client.New(server.Addr) // such as "127.0.0.1:7070"
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close()
 
-	_, err = c.Create(context.Background(), client.Job{ID: "no-schedule"})
+	_, err = c.Create(context.Background(), client.Job{Queue: "not a name"})
 	var details *client.Error
 	switch {
 	case errors.Is(err, client.ErrInvalid) && errors.As(err, &details):
@@ -337,5 +354,5 @@ func ExampleError() {
 	case err != nil:
 		log.Fatal(err)
 	}
-	// Output: invalid field: job.schedule
+	// Output: invalid field: job.queue
 }

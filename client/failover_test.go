@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -81,7 +81,7 @@ func oldIsolatedNode(req *http.Request) (*http.Response, error) {
 
 // faultyCluster returns a client of the nodes a, b and c, and a function after which fault serves a's requests. The responses to
 // a's requests in flight are lost.
-func faultyCluster(t *testing.T, s *fake.Server, fault doer) (c *client.Client, cut func()) {
+func faultyCluster(t *testing.T, s *faulty.Server, fault doer) (c *client.Client, cut func()) {
 	var isCut atomic.Bool
 	return dial(t, "a,b,c", client.WithTransport(doer(func(req *http.Request) (*http.Response, error) {
 		if req.URL.Host == "a" && isCut.Load() {
@@ -99,7 +99,7 @@ func TestABusyWorkerLeavesANodeThatCannotServe(t *testing.T) {
 	for name, fault := range map[string]doer{"silent": silentNode, "isolated": isolatedNode, "old": oldIsolatedNode, "items": failingItems} {
 		for _, takes := range []time.Duration{time.Second, 50 * time.Second} {
 			t.Run(name+" "+takes.String(), func(t *testing.T) {
-				in(t, func(t *testing.T, s *fake.Server, direct *client.Client) {
+				in(t, func(t *testing.T, s *faulty.Server, direct *client.Client) {
 					c, cut := faultyCluster(t, s, fault)
 					id := create(t, direct, client.Job{Lease: 9 * time.Second})
 					defer work(t, c, client.WorkerConfig{Concurrency: 1}, func(context.Context, *client.Execution) ([]byte, error) {
@@ -121,7 +121,7 @@ func TestCallsAndDeliveriesResumeWithinThreeSeconds(t *testing.T) {
 	for name, fault := range map[string]doer{"silent": silentNode, "isolated": isolatedNode, "old": oldIsolatedNode} {
 		t.Run(name, func(t *testing.T) {
 			for idle := time.Second; idle < 3*time.Second; idle += 260 * time.Millisecond {
-				in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+				in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 					worker, cutWorker := faultyCluster(t, s, fault)
 					producer, cutProducer := faultyCluster(t, s, fault)
 					delivered := make(chan struct{}, 1)
@@ -144,7 +144,7 @@ func TestCallsAndDeliveriesResumeWithinThreeSeconds(t *testing.T) {
 }
 
 func TestCallsDoNotReturnToAnIsolatedNode(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 		var calls atomic.Int32
 		c, cut := faultyCluster(t, s, func(req *http.Request) (*http.Response, error) {
 			if path.Base(req.URL.Path) == "GetCluster" {
@@ -153,9 +153,9 @@ func TestCallsDoNotReturnToAnIsolatedNode(t *testing.T) {
 			return isolatedNode(req)
 		})
 		cut()
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "GetCluster" && call.N < 5 {
-				return fake.Fail(connect.CodeUnavailable, "the other nodes are electing a leader")
+				return faulty.Fail(connect.CodeUnavailable, "the other nodes are electing a leader")
 			}
 			return nil
 		})
@@ -204,7 +204,7 @@ func TestAnIsolatedNodeIsUsedIfThereIsNoOther(t *testing.T) {
 
 // On a slow link, a large request delays the health checks of whichever node it is sent to.
 func TestASlowUploadIsNotRestartedForEver(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 		var congested atomic.Value
 		c := dial(t, "a,b", client.WithTransport(doer(func(req *http.Request) (*http.Response, error) {
 			if path.Base(req.URL.Path) == "CreateJob" {

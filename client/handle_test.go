@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -79,7 +79,7 @@ func TestPayloadThatDoesNotDecodeIsADeadLetterThatSaysWhy(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 				id := create(t, c, test.job)
 				stop := work(t, c, client.WorkerConfig{}, client.Handle(sendMail))
 				e := until(t, s, id, dead)
@@ -109,7 +109,7 @@ func TestMuxChoosesByTheHeader(t *testing.T) {
 	say := func(text string) client.Handler {
 		return func(context.Context, *client.Execution) ([]byte, error) { return []byte(text), nil }
 	}
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		named := func(id, name string) client.Job {
 			return client.Job{ID: id, Headers: map[string]string{client.HandlerHeader: name}}
 		}
@@ -130,7 +130,7 @@ func TestMuxChoosesByTheHeader(t *testing.T) {
 
 func TestCheckpointIsWhatThePreviousAttemptSaved(t *testing.T) {
 	type state struct{ Done int }
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a"})
 		stop := work(t, c, client.WorkerConfig{}, client.Handle(
 			func(_ context.Context, e *client.Execution, _ []byte) (state, error) {

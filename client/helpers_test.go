@@ -6,10 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"connectrpc.com/connect/v2"
 	"go.uber.org/goleak"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testtier"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -19,29 +21,20 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// in runs a test in a bubble with its own clock, with a server in memory and a client of it. A bubble ends only when every
+// in runs a test in a bubble with its own clock, with a real node in memory and a client of it. A bubble ends only when every
 // goroutine in it has, so that each of these tests is also one for leaks.
-func in(t *testing.T, test func(t *testing.T, s *fake.Server, c *client.Client)) {
+func in(t *testing.T, test func(t *testing.T, s *faulty.Server, c *client.Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := fake.NewServer()
+		s := faulty.Start(t)
 		c := newClient(t, s)
 		test(t, s, c)
 	})
 }
 
-func newClient(t *testing.T, s *fake.Server, opts ...client.Option) *client.Client {
+func newClient(t *testing.T, s *faulty.Server, opts ...client.Option) *client.Client {
 	t.Helper()
-	c, err := client.New("", append([]client.Option{client.WithTransport(s)}, opts...)...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return c
+	return dial(t, "", append([]client.Option{client.WithTransport(s)}, opts...)...)
 }
 
 func now() *client.Schedule { return client.After(0) }
@@ -89,7 +82,7 @@ func work(t *testing.T, c *client.Client, config client.WorkerConfig, h client.H
 }
 
 // until waits for an execution's state, for at most an hour of the bubble's time.
-func until(t *testing.T, s *fake.Server, id string, state carillonv1.ExecutionState) *carillonv1.Execution {
+func until(t *testing.T, s *faulty.Server, id string, state carillonv1.ExecutionState) *carillonv1.Execution {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < time.Hour; time.Sleep(max(10*time.Millisecond, time.Since(began)/200)) {
 		synctest.Wait() // or the server could be ahead of a worker that has yet to read its response
@@ -99,4 +92,30 @@ func until(t *testing.T, s *fake.Server, id string, state carillonv1.ExecutionSt
 	}
 	t.Fatalf("execution %s is %s, want %s", id, s.Execution(id).GetState(), state)
 	return nil
+}
+
+// loseLease drops all heartbeats until the lease of an execution's first attempt has expired. Other leases must be longer.
+func loseLease(s *faulty.Server, id string) {
+	s.Before(func(_ context.Context, call faulty.Call) error {
+		if call.Method == "Heartbeat" {
+			return faulty.Fail(connect.CodeUnavailable, "the heartbeat is lost")
+		}
+		return nil
+	})
+	defer s.Before(nil)
+	for s.Execution(id).GetState() == leased {
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// reportLeases tells workers that their leases have the given length, although the node keeps them for as long as their jobs ask.
+// A test of an outage needs that: a cluster without a leader expires no lease, but this node runs on behind the failing transport.
+func reportLeases(s *faulty.Server, length time.Duration) {
+	s.After(func(_ context.Context, call faulty.Call) error {
+		claimed, _ := call.Response.(*carillonv1.ClaimResponse)
+		for _, lease := range claimed.GetLeases() {
+			lease.LeaseLength = durationpb.New(length)
+		}
+		return nil
+	})
 }

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/testutil/testserver"
 )
 
 // serve makes a server reachable over HTTP/2 without TLS, as a node is, and counts its connections.
-func serve(t testing.TB, s *fake.Server) (address string, connections *atomic.Int32) {
+func serve(t testing.TB, s *faulty.Server) (address string, connections *atomic.Int32) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -61,7 +61,7 @@ func dial(t testing.TB, address string, opts ...client.Option) *client.Client {
 }
 
 func TestManyConcurrentCallsShareFewConnections(t *testing.T) {
-	s := fake.NewServer()
+	s := faulty.Start(t)
 	address, connections := serve(t, s)
 	c := dial(t, address, client.WithoutMerging())
 	for i, err := range createAll(t.Context(), c, 500, numbered) {
@@ -79,13 +79,13 @@ func TestManyConcurrentCallsShareFewConnections(t *testing.T) {
 
 // A connection carries 250 calls here. What does not fit must not wait for one of them to end: they may be long polls.
 func TestCallsThatFitInNoConnectionOpenAnother(t *testing.T) {
-	s := fake.NewServer()
+	s := faulty.Start(t)
 	address, connections := serve(t, s)
 	c := dial(t, address, client.WithoutMerging())
 	const calls = 700
 	var here atomic.Int32
 	all := make(chan struct{})
-	s.Before(func(ctx context.Context, _ fake.Call) error {
+	s.Before(func(ctx context.Context, _ faulty.Call) error {
 		if here.Add(1) == calls {
 			close(all)
 		}
@@ -107,7 +107,7 @@ func TestCallsThatFitInNoConnectionOpenAnother(t *testing.T) {
 }
 
 func TestAnotherNodeIsTriedWhenOneIsAway(t *testing.T) {
-	s := fake.NewServer()
+	s := faulty.Start(t)
 	address, _ := serve(t, s)
 	away := testserver.Addr(t)
 	c := dial(t, away+", http://"+address, client.WithoutMerging())
@@ -135,11 +135,11 @@ func TestAddressesThatAreNoneAreRefused(t *testing.T) {
 	}
 }
 
-// BenchmarkCreate is 64 producers against the fake over HTTP: what the library and the transport cost.
+// BenchmarkCreate is 64 producers against a node in memory, over HTTP.
 func BenchmarkCreate(b *testing.B) {
 	for name, opts := range map[string][]client.Option{"merged": nil, "alone": {client.WithoutMerging()}} {
 		b.Run(name, func(b *testing.B) {
-			address, _ := serve(b, fake.NewServer())
+			address, _ := serve(b, faulty.Start(b))
 			c := dial(b, address, opts...)
 			var next atomic.Int64
 			var all sync.WaitGroup

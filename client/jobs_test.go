@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // A list that was broken off on its second page, or read to its end, begins anew where it was asked to begin.
 func TestAListIsReadFromItsStartEachTime(t *testing.T) {
-	c := newClient(t, fake.NewServer())
+	c := newClient(t, faulty.Start(t))
 	for i := range 7 {
 		create(t, c, client.Job{ID: fmt.Sprint("j", i)})
 	}

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 )
 
@@ -30,7 +29,7 @@ func (n hintingNodes) Do(req *http.Request) (*http.Response, error) {
 }
 
 func withHints(t *testing.T, address string, mark func(host string, h http.Header)) (*pair, *Client) {
-	p := &pair{Server: fake.NewServer(), sent: map[string]int{}}
+	p := newPair(t)
 	return p, clientOf(t, address, WithTransport(hintingNodes{p, mark}), WithoutMerging())
 }
 

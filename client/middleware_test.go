@@ -16,12 +16,12 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestMiddlewareWrapsTheHandlerFirstOutermost(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var said []string
 		saying := func(name string) client.Middleware {
 			return func(next client.Handler) client.Handler {
@@ -45,7 +45,7 @@ func TestMiddlewareWrapsTheHandlerFirstOutermost(t *testing.T) {
 }
 
 func TestMiddlewareThatPanicsFailsTheAttempt(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
 		config := client.WorkerConfig{Middleware: []client.Middleware{func(client.Handler) client.Handler {
 			return func(context.Context, *client.Execution) ([]byte, error) { panic("its own") }
@@ -59,7 +59,7 @@ func TestMiddlewareThatPanicsFailsTheAttempt(t *testing.T) {
 }
 
 func TestLoggerOfTheContextKnowsTheExecution(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var log bytes.Buffer
 		var mu sync.Mutex
 		id := create(t, c, client.Job{ID: "a"})
@@ -101,7 +101,7 @@ func within(t *testing.T) context.Context {
 }
 
 func TestTraceGoesFromTheProducerToTheHandler(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		job := client.Job{ID: "a", Schedule: now(), Headers: map[string]string{"x": "y"}}
 		if _, err := c.Create(within(t), job); err != nil {
 			t.Fatal(err)
@@ -125,7 +125,7 @@ func TestTraceGoesFromTheProducerToTheHandler(t *testing.T) {
 }
 
 func TestTraceStaysOutOfRecurringJobsAndOfHeadersThatHaveOne(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		own := "00-11111111111111111111111111111111-2222222222222222-00"
 		for _, job := range []client.Job{
 			{ID: "recurring", Schedule: client.Every(time.Hour)},
@@ -146,16 +146,16 @@ func TestTraceStaysOutOfRecurringJobsAndOfHeadersThatHaveOne(t *testing.T) {
 }
 
 func TestMetricsCountWhatTheWorkerDoes(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		m := client.NewMetrics()
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(m)
-		ids := jobs(t, c, 4)
+		ids := jobsWithLeases(t, c, 3*time.Second, time.Hour, time.Hour, time.Hour)
 		release := make(chan struct{})
 		stop := work(t, c, client.WorkerConfig{Concurrency: 1, Prefetch: 3, Metrics: m}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 			switch {
 			case e.ID == ids[0] && e.Attempt == 1:
-				s.Take(e.ID)
+				loseLease(s, e.ID)
 				<-ctx.Done()
 				<-release
 				return nil, ctx.Err()

@@ -4,24 +4,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func jobs(t *testing.T, c *client.Client, n int) (ids []string) {
 	t.Helper()
-	for i := range n {
-		ids = append(ids, create(t, c, client.Job{ID: fmt.Sprintf("%02d", i), Lease: 30 * time.Second}))
+	return jobsWithLeases(t, c, slices.Repeat([]time.Duration{30 * time.Second}, n)...)
+}
+
+func jobsWithLeases(t *testing.T, c *client.Client, leases ...time.Duration) (ids []string) {
+	t.Helper()
+	for i, lease := range leases {
+		ids = append(ids, create(t, c, client.Job{ID: fmt.Sprintf("%02d", i), Lease: lease}))
 	}
 	return ids
 }
 
-func inState(s *fake.Server, ids []string, state carillonv1.ExecutionState) (n int) {
+func inState(s *faulty.Server, ids []string, state carillonv1.ExecutionState) (n int) {
 	for _, id := range ids {
 		if s.Execution(id).GetState() == state {
 			n++
@@ -32,7 +38,7 @@ func inState(s *fake.Server, ids []string, state carillonv1.ExecutionState) (n i
 
 // What is prefetched is bounded, is kept by heartbeats however long it waits, and begins in its order.
 func TestPrefetchedExecutionsWaitWithTheirLeases(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ids := jobs(t, c, 8)
 		var running atomic.Int32
 		order := make(chan string, 8)
@@ -60,7 +66,7 @@ func TestPrefetchedExecutionsWaitWithTheirLeases(t *testing.T) {
 }
 
 func TestStoppingWorkerGivesBackWhatItHasPrefetched_W3(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ids := jobs(t, c, 6)
 		began := make(chan struct{}, 6)
 		stop := work(t, c, client.WorkerConfig{Concurrency: 2, Prefetch: 4, Grace: time.Hour}, func(context.Context, *client.Execution) ([]byte, error) {
@@ -87,8 +93,8 @@ func TestStoppingWorkerGivesBackWhatItHasPrefetched_W3(t *testing.T) {
 }
 
 func TestWhatIsLostOrCancelledWhileItWaitsIsNotRun(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		ids := jobs(t, c, 3)
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		ids := jobsWithLeases(t, c, time.Minute, 3*time.Second, time.Minute)
 		release := make(chan struct{})
 		stop := work(t, c, client.WorkerConfig{Concurrency: 1, Prefetch: 2}, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			if e.ID == ids[0] {
@@ -100,7 +106,7 @@ func TestWhatIsLostOrCancelledWhileItWaitsIsNotRun(t *testing.T) {
 			return fmt.Append(nil, e.Attempt), nil
 		})
 		time.Sleep(time.Second)
-		s.Take(ids[1])
+		loseLease(s, ids[1])
 		if _, err := c.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: ids[2]}); err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +126,7 @@ func TestWhatIsLostOrCancelledWhileItWaitsIsNotRun(t *testing.T) {
 }
 
 func TestPlaceOfAHandlerThatPanicsIsTaken(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ids := jobs(t, c, 20)
 		stop := work(t, c, client.WorkerConfig{Concurrency: 2, Prefetch: 5}, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			if e.Attempt == 1 {
@@ -137,7 +143,7 @@ func TestPlaceOfAHandlerThatPanicsIsTaken(t *testing.T) {
 
 func TestALastAttemptIsNotPrefetched(t *testing.T) {
 	for _, ordinary := range []int{0, 2} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			jobs(t, c, ordinary)
 			var last []string
 			for i := range 30 {

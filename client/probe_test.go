@@ -15,21 +15,24 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/client/internal/failover"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testnet"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // pair is two nodes with one state, a and b, of which a can be frozen. It is a transport without pings, and by dial a
 // network for the library's own.
 type pair struct {
-	*fake.Server
+	*faulty.Server
 	frozen atomic.Bool
 
 	mu sync.Mutex
 	// sent counts requests by host and method: "a Claim".
 	sent map[string]int
 }
+
+func newPair(t *testing.T) *pair { return &pair{Server: faulty.Start(t), sent: map[string]int{}} }
 
 func (p *pair) count(what string) int {
 	p.mu.Lock()
@@ -72,28 +75,15 @@ func (w wire) Read(b []byte) (int, error) {
 	}
 }
 
-// pipes is a listener of connections in memory.
-type pipes chan net.Conn
-
-func (l pipes) Accept() (net.Conn, error) {
-	if conn, ok := <-l; ok {
-		return conn, nil
-	}
-	return nil, net.ErrClosed
-}
-
-func (l pipes) Close() error   { close(l); return nil }
-func (l pipes) Addr() net.Addr { return &net.TCPAddr{} }
-
 // withoutPings makes a pair and a client of it that has it as its transport.
 func withoutPings(t *testing.T, address string) (*pair, *Client) {
-	p := &pair{Server: fake.NewServer(), sent: map[string]int{}}
+	p := newPair(t)
 	return p, clientOf(t, address, WithTransport(p))
 }
 
 // withPings makes a pair and a client that speaks HTTP/2 to it.
 func withPings(t *testing.T, address string) (*pair, *Client) {
-	p, listener := &pair{Server: fake.NewServer()}, make(pipes)
+	p, listener := newPair(t), testnet.Listen()
 	server := &http.Server{Handler: p.Server, Protocols: new(http.Protocols)}
 	server.Protocols.SetUnencryptedHTTP2(true)
 	var serving sync.WaitGroup
@@ -105,13 +95,12 @@ func withPings(t *testing.T, address string) (*pair, *Client) {
 		serving.Wait()
 	})
 	c := clientOf(t, address)
-	c.own.Direct.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
-		near, far := net.Pipe()
-		listener <- far
-		if address == "a:80" {
-			return wire{near, p}, nil
+	c.own.Direct.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+		conn, err := listener.DialContext(ctx)
+		if err == nil && address == "a:80" {
+			return wire{conn, p}, nil
 		}
-		return near, nil
+		return conn, err
 	}
 	return p, c
 }
@@ -215,7 +204,7 @@ func TestClaimFollowsTheHeartbeatsFromAFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, c := withoutPings(t, "a,b")
 		claims := make(chan string, 100)
-		p.Before(func(_ context.Context, call fake.Call) error {
+		p.Before(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.ClaimRequest); ok {
 				claims <- fmt.Sprint(req.GetFirstTry(), " ", req.GetClaimId())
 			}
@@ -237,7 +226,7 @@ func TestClaimFollowsTheHeartbeatsFromAFrozenNode(t *testing.T) {
 }
 
 func TestClaimStays(t *testing.T) {
-	unavailable := func(context.Context) error { return fake.Fail(connect.CodeUnavailable, "no leader") }
+	unavailable := func(context.Context) error { return faulty.Fail(connect.CodeUnavailable, "no leader") }
 	hangs := func(context.Context) error { time.Sleep(2 * time.Second); return nil }
 	for name, tc := range map[string]struct {
 		address string
@@ -251,7 +240,7 @@ func TestClaimStays(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p, c := withoutPings(t, tc.address)
-				p.Before(func(ctx context.Context, call fake.Call) error {
+				p.Before(func(ctx context.Context, call faulty.Call) error {
 					if call.Method == "GetCluster" {
 						return tc.answer(ctx)
 					}

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/base/certs"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -97,7 +97,7 @@ func errorPage(status int) (*http.Response, error) {
 }
 
 // behindBodyLimit returns a client whose requests pass a proxy that limits their size.
-func behindBodyLimit(t *testing.T, s *fake.Server, limit int64) *client.Client {
+func behindBodyLimit(t *testing.T, s *faulty.Server, limit int64) *client.Client {
 	return dial(t, "", client.WithTransport(doer(func(req *http.Request) (*http.Response, error) {
 		if time.Sleep(time.Millisecond); req.ContentLength > limit {
 			return errorPage(http.StatusRequestEntityTooLarge)
@@ -107,7 +107,7 @@ func behindBodyLimit(t *testing.T, s *fake.Server, limit int64) *client.Client {
 }
 
 func TestBatchesAreSplitToFitAProxy(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 		c, data := behindBodyLimit(t, s, 10_000), make([]byte, 2500)
 		job := func(i int) client.Job {
 			return client.Job{ID: numbered(i).ID, Schedule: now(), Payload: data, Lease: 3 * time.Second}
@@ -130,7 +130,7 @@ func TestBatchesAreSplitToFitAProxy(t *testing.T) {
 }
 
 func TestAnItemTooLargeForAProxyGetsAClearError(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 		c, large := behindBodyLimit(t, s, 10_000), client.Job{Schedule: now(), Payload: make([]byte, 10_000)}
 		isClear := func(err error) bool {
 			return errors.Is(err, client.ErrInvalid) && strings.Contains(err.Error(), "HTTP 413")
@@ -169,7 +169,7 @@ func TestAVerificationIsNotRepeatedAfterAProxyTimeout(t *testing.T) {
 }
 
 func TestTheLongestClaimEndsBeforeAProxyTimesOut(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		defer work(t, c, client.WorkerConfig{Wait: time.Minute}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })()
 		if time.Sleep(56 * time.Second); s.Calls("Claim") != 2 {
 			t.Errorf("%d claims", s.Calls("Claim"))

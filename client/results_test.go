@@ -3,137 +3,83 @@ package client_test
 import (
 	"context"
 	"errors"
-	"net/http"
-	"net/http/httptest"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// slowJob is a transport to nodes with one job, which succeeds at a given time.
+// slowJob is a node with the job "a", which succeeds at a given time.
 type slowJob struct {
-	endsAt time.Time
-	// refuse, if set, can fail a call before it waits.
-	refuse func(host string, wait time.Duration) error
-	// ignoresWait imitates a node of version 0.1.0. From reusedAt on, if that is set, the job's id names another job.
-	ignoresWait bool
-	reusedAt    time.Time
-
-	mu    sync.Mutex
-	calls int
+	*faulty.Server
+	execution string
+	endsAt    time.Time
 }
 
-func (j *slowJob) poll(ctx context.Context, host string, wait time.Duration) (*carillonv1.Execution, error) {
-	j.mu.Lock()
-	j.calls++
-	j.mu.Unlock()
-	if j.refuse != nil {
-		if err := j.refuse(host, wait); err != nil {
-			return nil, err
-		}
-	}
-	if !j.ignoresWait {
-		select {
-		case <-time.After(min(wait, time.Until(j.endsAt))):
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-	e := &carillonv1.Execution{Id: "first", JobId: "a", Incarnation: 1, State: carillonv1.ExecutionState_EXECUTION_STATE_LEASED}
-	if !time.Now().Before(j.endsAt) {
-		e.State = carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED
-	}
-	return e, nil
-}
-
-func (j *slowJob) Do(r *http.Request) (*http.Response, error) {
-	mux := http.NewServeMux()
-	const waitJob, getExecution = carillonv1connect.ActivityServiceWaitJobProcedure, carillonv1connect.ExecutionServiceGetExecutionProcedure
-	mux.Handle(waitJob, testrpc.Unary(waitJob,
-		func(ctx context.Context, req *carillonv1.WaitJobRequest) (*carillonv1.WaitJobResponse, error) {
-			if !j.reusedAt.IsZero() && time.Now().After(j.reusedAt) {
-				if req.Incarnation == 1 {
-					return nil, connect.NewError(connect.CodeNotFound, "another job has the id")
-				}
-				other := &carillonv1.Execution{Id: "second", Incarnation: 2, State: carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED}
-				return &carillonv1.WaitJobResponse{Finished: true, Execution: other}, nil
-			}
-			e, err := j.poll(ctx, r.Host, req.Wait.AsDuration())
-			return &carillonv1.WaitJobResponse{Execution: e}, err
-		}))
-	mux.Handle(getExecution, testrpc.Unary(getExecution,
-		func(ctx context.Context, req *carillonv1.GetExecutionRequest) (*carillonv1.GetExecutionResponse, error) {
-			e, err := j.poll(ctx, r.Host, req.Wait.AsDuration())
-			return &carillonv1.GetExecutionResponse{Execution: e}, err
-		}))
-	w := httptest.NewRecorder()
-	mux.ServeHTTP(w, r)
-	return w.Result(), nil
-}
-
-// withSlowJob runs test in a bubble, with a client of two nodes whose job takes ten minutes.
-func withSlowJob(t *testing.T, test func(*testing.T, *slowJob, *client.Client)) {
-	synctest.Test(t, func(t *testing.T) {
-		job := &slowJob{endsAt: time.Now().Add(10 * time.Minute)}
-		c, err := client.New("n1:1,n2:1", client.WithTransport(job))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		test(t, job, c)
+// withSlowJob runs test in a bubble, with a client of two addresses of a node whose job takes the given time.
+func withSlowJob(t *testing.T, takes time.Duration, test func(*testing.T, slowJob, *client.Client)) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		job := slowJob{s, create(t, c, client.Job{ID: "a", Schedule: client.After(takes)}), time.Now().Add(takes)}
+		defer work(t, c, client.WorkerConfig{}, idle)()
+		test(t, job, dial(t, "n1:1,n2:1", client.WithTransport(s)))
 	})
 }
 
-func wantSucceeded(t *testing.T, e *carillonv1.Execution, err error) {
+// onWait sets a hook for the calls that read the job's execution, which also gets their wait.
+func (j slowJob) onWait(hook func(call faulty.Call, wait time.Duration) error) {
+	j.Before(func(_ context.Context, call faulty.Call) error {
+		if req, ok := call.Request.(interface{ GetWait() *durationpb.Duration }); ok && call.Method != "Claim" {
+			return hook(call, req.GetWait().AsDuration())
+		}
+		return nil
+	})
+}
+
+func (j slowJob) wantSucceeded(t *testing.T, e *carillonv1.Execution, err error) {
 	t.Helper()
-	if err != nil || e.GetState() != carillonv1.ExecutionState_EXECUTION_STATE_SUCCEEDED || e.GetId() != "first" {
+	if err != nil || e.GetState() != succeeded || e.GetId() != j.execution {
 		t.Errorf("the wait ended with %v, %v", e, err)
 	}
 }
 
 func TestWaitingForAQuickJobTakesOneCall(t *testing.T) {
-	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
-		job.endsAt = time.Now().Add(100 * time.Millisecond)
+	withSlowJob(t, 100*time.Millisecond, func(t *testing.T, job slowJob, c *client.Client) {
 		e, err := c.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a"})
-		if wantSucceeded(t, e, err); job.calls != 1 {
-			t.Errorf("%d calls", job.calls)
+		job.wantSucceeded(t, e, err)
+		if calls := job.Calls("WaitJob"); calls != 1 {
+			t.Errorf("%d calls", calls)
 		}
 	})
 }
 
 func TestWaitingOutlastsTheDefaultTimeoutAndAFailover(t *testing.T) {
-	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
-		job.refuse = func(host string, _ time.Duration) error {
-			if left := time.Until(job.endsAt); left < 5*time.Minute && (host == "n1:1" || left > 4*time.Minute+45*time.Second) {
-				return fake.Fail(connect.CodeUnavailable, "no leader")
+	withSlowJob(t, 10*time.Minute, func(t *testing.T, job slowJob, c *client.Client) {
+		job.onWait(func(call faulty.Call, _ time.Duration) error {
+			if left := time.Until(job.endsAt); left < 5*time.Minute && (call.Host == "n1:1" || left > 4*time.Minute+45*time.Second) {
+				return faulty.Fail(connect.CodeUnavailable, "no leader")
 			}
 			return nil
-		}
+		})
 		e, err := c.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a"})
-		wantSucceeded(t, e, err)
+		job.wantSucceeded(t, e, err)
 	})
 }
 
 func TestWaitingGivesUpAfterAnOutageOfTheClientsTimeout(t *testing.T) {
-	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
+	withSlowJob(t, 10*time.Minute, func(t *testing.T, job slowJob, c *client.Client) {
 		downAt := time.Now().Add(time.Minute)
-		job.refuse = func(string, time.Duration) error {
+		job.onWait(func(faulty.Call, time.Duration) error {
 			if time.Now().Before(downAt) {
 				return nil
 			}
-			return fake.Fail(connect.CodeUnavailable, "no leader")
-		}
-		e, err := c.WaitExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: "first"})
+			return faulty.Fail(connect.CodeUnavailable, "no leader")
+		})
+		e, err := c.WaitExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: job.execution})
 		if took := time.Since(downAt); !errors.Is(err, client.ErrUnavailable) || e == nil || (took-client.DefaultTimeout).Abs() > 3*time.Second {
 			t.Errorf("%s into the outage, the wait ended with %v, %v", took, e, err)
 		}
@@ -141,7 +87,7 @@ func TestWaitingGivesUpAfterAnOutageOfTheClientsTimeout(t *testing.T) {
 }
 
 func TestWaitingEndsWithItsLimitOrItsContext(t *testing.T) {
-	withSlowJob(t, func(t *testing.T, _ *slowJob, c *client.Client) {
+	withSlowJob(t, 10*time.Minute, func(t *testing.T, _ slowJob, c *client.Client) {
 		for _, limit := range []time.Duration{0, 100 * time.Second} {
 			began := time.Now()
 			e, err := c.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a", Wait: durationpb.New(limit)})
@@ -159,27 +105,33 @@ func TestWaitingEndsWithItsLimitOrItsContext(t *testing.T) {
 
 func TestWaitingIsPacedIfTheServerDoesNotWait(t *testing.T) {
 	for _, isFull := range []bool{false, true} {
-		withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
-			job.ignoresWait = !isFull
-			job.refuse = func(_ string, wait time.Duration) error {
+		withSlowJob(t, 10*time.Minute, func(t *testing.T, job slowJob, c *client.Client) {
+			job.onWait(func(_ faulty.Call, wait time.Duration) error {
 				if isFull && wait > 0 {
-					return fake.Fail(connect.CodeResourceExhausted, "too many waiters", &carillonv1.RetryHint{RetryAfter: durationpb.New(time.Second)})
+					return faulty.Fail(connect.CodeResourceExhausted, "too many waiters", hint(time.Second))
 				}
-				return nil
-			}
-			e, err := c.WaitExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: "first"})
-			if wantSucceeded(t, e, err); job.calls > 600 {
-				t.Errorf("%d calls in ten minutes", job.calls)
+				return faulty.Reply(&carillonv1.GetExecutionResponse{Execution: job.Execution(job.execution)})
+			})
+			e, err := c.WaitExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: job.execution})
+			job.wantSucceeded(t, e, err)
+			if calls := job.Calls("GetExecution"); calls > 600 {
+				t.Errorf("%d calls in ten minutes", calls)
 			}
 		})
 	}
 }
 
 func TestWaitJobStaysWithItsJobWhenTheIDIsReused(t *testing.T) {
-	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
-		job.reusedAt = time.Now().Add(time.Minute)
+	withSlowJob(t, 10*time.Minute, func(t *testing.T, job slowJob, c *client.Client) {
+		job.onWait(func(call faulty.Call, _ time.Duration) error {
+			if call.N == 3 {
+				checked(c.DeleteJob(t.Context(), &carillonv1.DeleteJobRequest{Id: "a"}))
+				create(t, c, client.Job{ID: "a"})
+			}
+			return nil
+		})
 		e, err := c.WaitJob(t.Context(), &carillonv1.WaitJobRequest{Id: "a"})
-		if !errors.Is(err, client.ErrNotFound) || e.GetId() != "first" {
+		if !errors.Is(err, client.ErrNotFound) || e.GetId() != job.execution {
 			t.Errorf("the wait ended with %v, %v", e, err)
 		}
 	})
@@ -195,9 +147,10 @@ func TestARedactedResultIsDenied(t *testing.T) {
 }
 
 func TestGetExecutionAllowsTimeForItsWait(t *testing.T) {
-	withSlowJob(t, func(t *testing.T, job *slowJob, c *client.Client) {
-		if _, err := c.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: "first", Wait: durationpb.New(time.Minute)}); err != nil || job.calls != 1 {
-			t.Errorf("%d calls: %v", job.calls, err)
+	withSlowJob(t, 10*time.Minute, func(t *testing.T, job slowJob, c *client.Client) {
+		_, err := c.GetExecution(t.Context(), &carillonv1.GetExecutionRequest{Id: job.execution, Wait: durationpb.New(time.Minute)})
+		if calls := job.Calls("GetExecution"); err != nil || calls != 1 {
+			t.Errorf("%d calls: %v", calls, err)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 )
 
@@ -35,15 +34,16 @@ func (n spreadNodes) Do(req *http.Request) (*http.Response, error) {
 	}}.Do(req)
 }
 
-func newPair() *pair { return &pair{Server: fake.NewServer(), sent: map[string]int{}} }
-
 func TestProducersSpreadOverTheNodesThatLeadAndStayThere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, clients := WithTransport(spreadNodes{pair: newPair(), hint: leaderhint.None}), map[uint32]int{}
+		nodes, clients := WithTransport(spreadNodes{pair: newPair(t), hint: leaderhint.None}), map[uint32]int{}
+		firstMoves := map[*Client]int{}
 		for range 40 {
 			c := clientOf(t, "follower,a,b", nodes)
-			moves := createEverySecond(t, c, 2)
-			time.Sleep(time.Hour)
+			firstMoves[c] = createEverySecond(t, c, 2)
+		}
+		time.Sleep(time.Hour)
+		for c, moves := range firstMoves {
 			if moves += createEverySecond(t, c, 2); moves != 1 {
 				t.Errorf("a client moved %d times", moves)
 			}
@@ -65,7 +65,7 @@ func TestAWorkerClaimsAtItsHomeOnlyIfItMayAndHasTheAddress(t *testing.T) {
 		follows bool
 	}{"known": {"a", nil, true}, "unknown": {"elsewhere", nil, false}, "opted out": {"a", []Option{WithoutSpreading()}, false}} {
 		synctest.Test(t, func(t *testing.T) {
-			p := newPair()
+			p := newPair(t)
 			client := clientOf(t, "b,a", append(c.options, WithTransport(spreadNodes{pair: p, home: c.home, onward: "elsewhere"}))...)
 			handlers(t, client, WorkerConfig{Wait: time.Second})
 			time.Sleep(10 * time.Second)
@@ -78,7 +78,7 @@ func TestAWorkerClaimsAtItsHomeOnlyIfItMayAndHasTheAddress(t *testing.T) {
 
 func TestAWorkerLeavesAFrozenHomeAndReturnsLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPair()
+		p := newPair(t)
 		began := handlers(t, clientOf(t, "b,a", WithTransport(spreadNodes{pair: p, home: "a"})), WorkerConfig{Wait: time.Second})
 		time.Sleep(10 * time.Second)
 		p.frozen.Store(true)

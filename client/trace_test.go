@@ -11,12 +11,12 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestBatchesCarryTheTraceContext(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 		id := trace.TraceID{1}
 		ctx := trace.ContextWithSpanContext(t.Context(), trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: trace.SpanID{2}}))
 		c := dial(t, "", client.WithTransport(doer(func(req *http.Request) (*http.Response, error) {
@@ -25,7 +25,7 @@ func TestBatchesCarryTheTraceContext(t *testing.T) {
 			}
 			return s.Do(req)
 		})))
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			batch, _ := call.Request.(*carillonv1.BatchCreateJobsRequest)
 			for _, item := range batch.GetItems() {
 				if !strings.Contains(item.GetJob().GetHeaders()["traceparent"], id.String()) {

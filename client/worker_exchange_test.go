@@ -1,10 +1,7 @@
 package client_test
 
 import (
-	"cmp"
 	"context"
-	"net/http"
-	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,67 +10,31 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
-// exchangeServer adds Exchange to the fake server, and has a backlog.
+// exchangeServer is a node with a backlog.
 type exchangeServer struct {
-	*fake.Server
-	mux     http.ServeMux
-	workers carillonv1connect.WorkerServiceClient
-	client  *client.Client
-	ids     []string
-	// refusal, if set, fails exchanges before they are applied. respond runs afterwards.
-	refusal   error
-	respond   func(context.Context, *carillonv1.ExchangeResponse) error
-	exchanges atomic.Int32
+	*faulty.Server
+	client *client.Client
+	ids    []string
+	// refusal, if set, fails exchanges before they are applied. respond, if set, runs afterwards.
+	refusal error
+	respond func(context.Context, *carillonv1.ExchangeResponse) error
 }
 
-func withBacklog(t *testing.T, jobs int, test func(*testing.T, *exchangeServer)) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &exchangeServer{Server: fake.NewServer(), respond: func(context.Context, *carillonv1.ExchangeResponse) error { return nil }}
-		s.workers = carillonv1connect.NewWorkerServiceClient(testrpc.Client(s.Server, "http://fake"))
-		const claim, exchange = carillonv1connect.WorkerServiceClaimProcedure, carillonv1connect.ExchangeServiceExchangeProcedure
-		s.mux.Handle("/", s.Server)
-		s.mux.Handle(claim, testrpc.Unary(claim, s.claim))
-		s.mux.Handle(exchange, testrpc.Unary(exchange, s.exchange))
-		s.client = newClient(t, s.Server, client.WithTransport(s))
-		for range jobs {
-			s.ids = append(s.ids, create(t, s.client, client.Job{}))
-		}
+func withBacklog(t *testing.T, n int, test func(*testing.T, *exchangeServer)) {
+	in(t, func(t *testing.T, server *faulty.Server, c *client.Client) {
+		s := &exchangeServer{Server: server, client: c, ids: jobs(t, c, n)}
+		s.After(func(ctx context.Context, call faulty.Call) error {
+			if res, ok := call.Response.(*carillonv1.ExchangeResponse); ok && s.respond != nil {
+				return s.respond(ctx, res)
+			}
+			return nil
+		})
 		test(t, s)
 	})
-}
-
-func (s *exchangeServer) Do(req *http.Request) (*http.Response, error) {
-	out := httptest.NewRecorder()
-	s.mux.ServeHTTP(out, req)
-	return out.Result(), req.Context().Err()
-}
-
-func (s *exchangeServer) claim(ctx context.Context, req *carillonv1.ClaimRequest) (*carillonv1.ClaimResponse, error) {
-	res, err := s.workers.Claim(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	res.SuggestExchange = len(res.Leases) == int(req.MaxExecutions)
-	return res, nil
-}
-
-func (s *exchangeServer) exchange(ctx context.Context, req *carillonv1.ExchangeRequest) (*carillonv1.ExchangeResponse, error) {
-	if s.exchanges.Add(1); s.refusal != nil {
-		return nil, s.refusal
-	}
-	completed, err := s.workers.Complete(ctx, &carillonv1.CompleteRequest{Items: req.Items})
-	if err != nil {
-		return nil, err
-	}
-	res := &carillonv1.ExchangeResponse{Results: completed.Results}
-	res.Claim, err = s.claim(ctx, req.Claim)
-	return res, cmp.Or(err, s.respond(ctx, res))
 }
 
 // drain runs ten slots until all jobs have succeeded, each in one attempt. Handlers take 10 ms, except the first few.
@@ -81,8 +42,15 @@ func (s *exchangeServer) drain(t *testing.T, result []byte, first ...time.Durati
 	t.Helper()
 	var started, running atomic.Int32
 	claimed := map[string]bool{}
-	s.Before(func(_ context.Context, call fake.Call) error {
-		if req, ok := call.Request.(*carillonv1.ClaimRequest); ok {
+	s.Before(func(_ context.Context, call faulty.Call) error {
+		req, _ := call.Request.(*carillonv1.ClaimRequest)
+		if exchange, ok := call.Request.(*carillonv1.ExchangeRequest); ok {
+			if s.refusal != nil {
+				return s.refusal
+			}
+			req = exchange.Claim
+		}
+		if req != nil {
 			if req.FirstTry && claimed[req.ClaimId] || int32(req.MaxExecutions)+running.Load() > 10 {
 				t.Errorf("with %d handlers running, and sent before: %t, the claim is %v", running.Load(), claimed[req.ClaimId], req)
 			}
@@ -111,9 +79,9 @@ func (s *exchangeServer) drain(t *testing.T, result []byte, first ...time.Durati
 	}
 }
 
-func (s *exchangeServer) wantExchanges(t *testing.T, want int32) {
+func (s *exchangeServer) wantExchanges(t *testing.T, want int) {
 	t.Helper()
-	if got := s.exchanges.Load(); got != want {
+	if got := s.Calls("Exchange"); got != want {
 		t.Errorf("%d exchanges, want %d", got, want)
 	}
 }
@@ -122,8 +90,8 @@ func TestABusyWorkerMakesOneCallPerBatch(t *testing.T) {
 	withBacklog(t, 50, func(t *testing.T, s *exchangeServer) {
 		s.drain(t, nil)
 		s.wantExchanges(t, 5)
-		if n := s.Calls("Complete"); n != 5 {
-			t.Errorf("%d batches of completions, want only those of the exchanges", n)
+		if n := s.Calls("Complete"); n != 0 {
+			t.Errorf("%d batches of completions besides those of the exchanges", n)
 		}
 	})
 }
@@ -149,7 +117,7 @@ func TestLargeResultsAreNotExchanged(t *testing.T) {
 func TestAWorkerStopsExchangingWhereThatIsRefused(t *testing.T) {
 	for _, code := range []connect.Code{connect.CodeUnimplemented, connect.CodePermissionDenied, connect.CodeResourceExhausted} {
 		withBacklog(t, 50, func(t *testing.T, s *exchangeServer) {
-			s.refusal = connect.NewError(code, "refused")
+			s.refusal = faulty.Fail(code, "refused")
 			s.drain(t, nil)
 			s.wantExchanges(t, 1)
 		})
@@ -160,7 +128,7 @@ func TestAFailedExchangeLosesNoLeaseAndRepeatsNoWork(t *testing.T) {
 	unavailable := &carillonv1.ItemError{Code: "unavailable"}
 	for name, respond := range map[string]func(context.Context, *carillonv1.ExchangeResponse) error{
 		"lost response": func(context.Context, *carillonv1.ExchangeResponse) error {
-			return fake.Fail(connect.CodeUnavailable, "lost")
+			return faulty.Fail(connect.CodeUnavailable, "lost")
 		},
 		"no response": func(ctx context.Context, _ *carillonv1.ExchangeResponse) error { <-ctx.Done(); return ctx.Err() },
 		"no results":  func(_ context.Context, res *carillonv1.ExchangeResponse) error { res.Results = nil; return nil },

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 func TestAnUnconfirmedCheckpointDelaysTheOutcomeForALimitedTime(t *testing.T) {
@@ -20,9 +20,9 @@ func TestAnUnconfirmedCheckpointDelaysTheOutcomeForALimitedTime(t *testing.T) {
 		{errors.New("no"), 3 * time.Second, 30 * time.Second},
 		{client.SnoozeFor(time.Hour), 3 * time.Minute, time.Minute},
 	} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			create(t, c, client.Job{Lease: tc.lease})
-			s.After(func(ctx context.Context, call fake.Call) error {
+			s.After(func(ctx context.Context, call faulty.Call) error {
 				if call.Method == "Heartbeat" {
 					<-ctx.Done()
 				}

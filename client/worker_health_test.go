@@ -15,7 +15,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	"github.com/carillon-scheduler/carillon/internal/base/freeport"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
@@ -61,9 +61,9 @@ func (p *probed) expectAfter(d time.Duration, reason string) {
 }
 
 // failCalls makes every call fail with the stored code, unless that is 0.
-func failCalls(s *fake.Server) *atomic.Uint32 {
+func failCalls(s *faulty.Server) *atomic.Uint32 {
 	code := new(atomic.Uint32)
-	s.Before(func(context.Context, fake.Call) error {
+	s.Before(func(context.Context, faulty.Call) error {
 		if c := connect.Code(code.Load()); c != 0 {
 			return connect.NewError(c, "injected")
 		}
@@ -73,7 +73,7 @@ func failCalls(s *fake.Server) *atomic.Uint32 {
 }
 
 func TestAWorkerIsHealthyDuringAnOutageWhileBusyAndWhileStopping(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		code := failCalls(s)
 		code.Store(uint32(connect.CodeUnavailable))
 		p := startProbed(t, c, client.WorkerConfig{Grace: time.Hour, Logger: slog.New(slog.DiscardHandler)})
@@ -82,16 +82,16 @@ func TestAWorkerIsHealthyDuringAnOutageWhileBusyAndWhileStopping(t *testing.T) {
 		}
 		code.Store(0)
 		until(t, s, create(t, c, client.Job{}), leased)
-		p.expectAfter(time.Hour, "")
+		p.expectAfter(20*time.Minute, "")
 		p.stop()
-		p.expectAfter(30*time.Minute, "")
+		p.expectAfter(20*time.Minute, "")
 		p.finish()
 		p.expectAfter(0, "not running")
 	})
 }
 
 func TestAWorkerIsUnhealthyWhileItsTokenIsRefused(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, _ *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, _ *client.Client) {
 		code := failCalls(s)
 		code.Store(uint32(connect.CodeUnauthenticated))
 		p := startProbed(t, newClient(t, s, client.WithToken("expired")), client.WorkerConfig{Wait: time.Minute})
@@ -103,7 +103,7 @@ func TestAWorkerIsUnhealthyWhileItsTokenIsRefused(t *testing.T) {
 }
 
 func TestAWorkerIsUnhealthyWhenAllSlotsAreStuck(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		p, id := startProbed(t, c, client.WorkerConfig{MaxStuck: -1}), create(t, c, client.Job{})
 		until(t, s, id, leased)
 		checked(c.CancelExecution(t.Context(), &carillonv1.CancelExecutionRequest{Id: id}))
@@ -127,7 +127,7 @@ func (h blockedHandler) Handle(context.Context, slog.Record) error {
 }
 
 func TestAWorkerIsUnhealthyWhenItsClaimLoopIsStuck(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		failCalls(s).Store(uint32(connect.CodeUnavailable))
 		log := blockedHandler{unblock: make(chan struct{})}
 		p := startProbed(t, c, client.WorkerConfig{Logger: slog.New(log)})
@@ -140,8 +140,8 @@ func TestAWorkerIsUnhealthyWhenItsClaimLoopIsStuck(t *testing.T) {
 }
 
 func TestTheProbeIsServedWhileTheWorkerRuns(t *testing.T) {
-	s, claimed := fake.NewServer(), make(chan struct{}, 1)
-	s.Before(func(context.Context, fake.Call) error {
+	s, claimed := faulty.Start(t), make(chan struct{}, 1)
+	s.Before(func(context.Context, faulty.Call) error {
 		select {
 		case claimed <- struct{}{}:
 		default:

@@ -11,12 +11,12 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestHeartbeatsKeepLeasesAndCarryProgressToTheNextAttempt(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ids := []string{create(t, c, client.Job{ID: "a"}), create(t, c, client.Job{ID: "b"})}
 		stop := work(t, c, client.WorkerConfig{Lease: 30 * time.Second},
 			func(_ context.Context, e *client.Execution) ([]byte, error) {
@@ -49,7 +49,7 @@ func TestHeartbeatsKeepLeasesAndCarryProgressToTheNextAttempt(t *testing.T) {
 
 // A short lease has its heartbeats though a longer one was there first, whose next one is far away.
 func TestAShortLeaseBesideALongOneIsKept(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		stop := work(t, c, client.WorkerConfig{Concurrency: 2}, func(context.Context, *client.Execution) ([]byte, error) {
 			time.Sleep(time.Minute)
 			return nil, nil
@@ -65,12 +65,12 @@ func TestAShortLeaseBesideALongOneIsKept(t *testing.T) {
 
 // The answer to a repeated claim has leases that began with its first try: they may have less than a third left.
 func TestLeasesOfARepeatedClaimAreExtendedAtOnce(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ids := []string{create(t, c, client.Job{ID: "a"}), create(t, c, client.Job{ID: "b"})}
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "Claim" && call.N == 1 {
 				time.Sleep(5 * time.Second)
-				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+				return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 			}
 			return nil
 		})
@@ -95,7 +95,7 @@ func TestLeasesOfARepeatedClaimAreExtendedAtOnce(t *testing.T) {
 // their calls.
 func TestProgressReachesTheServerWhileTheHandlerRuns(t *testing.T) {
 	const executions, seconds = 20, 30
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var ids []string
 		for i := range executions {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i), Lease: time.Hour}))
@@ -126,12 +126,12 @@ func TestProgressReachesTheServerWhileTheHandlerRuns(t *testing.T) {
 // More progress than a call takes goes in turns, though all have more to tell all the time, and no lease waits for its turn.
 func TestMuchProgressGoesInTurns(t *testing.T) {
 	const executions = 200 // 64 to a call
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var ids []string
 		for i := range executions {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i)}))
 		}
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			// Calls after the fourth carry the last checkpoints of handlers that have returned.
 			if req, ok := call.Request.(*carillonv1.HeartbeatRequest); ok && (req.SizeVT() > 1<<20+64<<10 || call.N <= 4 && len(req.GetItems()) != executions) {
 				t.Errorf("heartbeat %d has %d items and %d bytes", call.N, len(req.GetItems()), req.SizeVT())
@@ -160,7 +160,7 @@ func TestMuchProgressGoesInTurns(t *testing.T) {
 // What a call has left out follows by itself, however far away the next beat is.
 func TestProgressThatWasLeftOutFollows(t *testing.T) {
 	const executions = 200
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var ids []string
 		for i := range executions {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i), Lease: time.Hour}))
@@ -182,9 +182,9 @@ func TestProgressThatWasLeftOutFollows(t *testing.T) {
 
 // An older checkpoint does not take the place of a newer one, though its heartbeat takes long.
 func TestProgressIsNotOvertaken(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Lease: time.Minute})
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "Heartbeat" && call.N == 1 {
 				time.Sleep(5 * time.Second)
 			}
@@ -211,12 +211,13 @@ func TestProgressIsNotOvertaken(t *testing.T) {
 
 // Completions may get through sooner than heartbeats do: the attempt's end waits for its last progress.
 func TestLastProgressOutlastsAnOutage(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a", Lease: 3 * time.Second})
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a", Lease: time.Hour})
+		reportLeases(s, 3*time.Second)
 		back := time.Now().Add(10 * time.Second)
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "Heartbeat" && time.Now().Before(back) {
-				return fake.Fail(connect.CodeUnavailable, "away")
+				return faulty.Fail(connect.CodeUnavailable, "away")
 			}
 			return nil
 		})
@@ -230,14 +231,14 @@ func TestLastProgressOutlastsAnOutage(t *testing.T) {
 
 // The beats at 10 s and 20 s of a lease of 30 s fall into an outage, in which claims use up the retries that the client allows itself.
 func TestABeatWithoutAnAnswerIsSoonFollowedByAnother(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Lease: 30 * time.Second})
 		began := time.Now()
 		var answered atomic.Int64
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			after := time.Since(began)
 			if after > 5*time.Second && after < 23*time.Second {
-				return fake.Fail(connect.CodeUnavailable, "away")
+				return faulty.Fail(connect.CodeUnavailable, "away")
 			}
 			if call.Method == "Heartbeat" {
 				answered.CompareAndSwap(0, int64(after))
@@ -266,11 +267,11 @@ func savesAndFails(_ context.Context, e *client.Execution) ([]byte, error) {
 
 func TestLastProgressThatIsRefusedIsNotRepeated(t *testing.T) {
 	for _, code := range []connect.Code{connect.CodeInvalidArgument, connect.CodeResourceExhausted, connect.CodeInternal} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			id := create(t, c, client.Job{ID: "a"})
-			s.Before(func(_ context.Context, call fake.Call) error {
+			s.Before(func(_ context.Context, call faulty.Call) error {
 				if call.Method == "Heartbeat" {
-					return fake.Fail(code, "never")
+					return faulty.Fail(code, "never")
 				}
 				return nil
 			})
@@ -286,10 +287,10 @@ func TestLastProgressThatIsRefusedIsNotRepeated(t *testing.T) {
 
 // A beat that hangs is one call's trouble: the next claim's short lease lives, whatever becomes of the long one's beat.
 func TestABeatThatHangsKeepsNoOtherBack(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		long := create(t, c, client.Job{ID: "long", Lease: time.Hour})
 		hangs := make(chan struct{}, 100)
-		s.Before(func(ctx context.Context, call fake.Call) error {
+		s.Before(func(ctx context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.HeartbeatRequest); ok && req.GetItems()[0].GetExecutionId() == long {
 				hangs <- struct{}{}
 				<-ctx.Done()
@@ -330,7 +331,7 @@ func TestProgressHasALimit(t *testing.T) {
 }
 
 func TestTheLastCheckpointIsSentBeforeASuccess(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{})
 		defer work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			return nil, e.SetProgress([]byte("100%"))

@@ -9,13 +9,13 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // delayFirstClaim delays the response to the first claim, after the server has granted its leases.
-func delayFirstClaim(s *fake.Server, delay time.Duration) {
-	s.After(func(_ context.Context, call fake.Call) error {
+func delayFirstClaim(s *faulty.Server, delay time.Duration) {
+	s.After(func(_ context.Context, call faulty.Call) error {
 		if call.Method == "Claim" && call.N == 1 {
 			time.Sleep(delay)
 		}
@@ -24,7 +24,7 @@ func delayFirstClaim(s *fake.Server, delay time.Duration) {
 }
 
 func TestAHandlerDoesNotStartUnderALeaseThatEndedOnItsWay(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{Lease: 3 * time.Second})
 		delayFirstClaim(s, 5*time.Second)
 		defer work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
@@ -33,14 +33,12 @@ func TestAHandlerDoesNotStartUnderALeaseThatEndedOnItsWay(t *testing.T) {
 			}
 			return nil, nil
 		})()
-		time.Sleep(3 * time.Second)
-		s.Take(id)
 		until(t, s, id, succeeded)
 	})
 }
 
 func TestALongPollThatHasWaitedNeedsNoHeartbeat(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{Lease: 3 * time.Second, Schedule: client.After(25 * time.Second)})
 		defer work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })()
 		until(t, s, id, succeeded)
@@ -51,12 +49,12 @@ func TestALongPollThatHasWaitedNeedsNoHeartbeat(t *testing.T) {
 }
 
 func TestAStoppingWorkerReturnsAnUnconfirmedLeaseWithoutStartingIt(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{Lease: 30 * time.Second})
 		delayFirstClaim(s, 20*time.Second)
-		s.Before(func(_ context.Context, call fake.Call) error {
+		s.Before(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "Heartbeat" {
-				return fake.Fail(connect.CodeUnavailable, "no leader")
+				return faulty.Fail(connect.CodeUnavailable, "no leader")
 			}
 			return nil
 		})

@@ -6,9 +6,8 @@ import (
 	"errors"
 	stdlog "log"
 	"log/slog"
-	"net/http"
-	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,16 +19,14 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
-	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
-	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // A worker that finds no server at any address says so at once and where it tries next, then keeps quiet until one answers.
 func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := fake.NewServer()
+		s := faulty.Start(t)
 		var log bytes.Buffer
 		var mu sync.Mutex
 		logger := slog.New(slog.NewTextHandler(locked{&mu, &log}, nil))
@@ -37,7 +34,7 @@ func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "away") })
+		s.Before(func(context.Context, faulty.Call) error { return faulty.Fail(connect.CodeUnavailable, "away") })
 		stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })
 		time.Sleep(time.Millisecond)
 		said := func() string {
@@ -70,13 +67,14 @@ func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 
 // An outage is told once, and its end, however many heartbeats fail in between.
 func TestWorkerSaysOnceThatHeartbeatsFail(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a"})
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a", Lease: time.Hour})
+		reportLeases(s, 30*time.Second)
 		var log bytes.Buffer
 		var mu sync.Mutex
 		stop := work(t, c, client.WorkerConfig{Concurrency: 1, Logger: slog.New(slog.NewTextHandler(locked{&mu, &log}, nil))},
 			func(context.Context, *client.Execution) ([]byte, error) {
-				s.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "away") })
+				s.Before(func(context.Context, faulty.Call) error { return faulty.Fail(connect.CodeUnavailable, "away") })
 				time.Sleep(10 * time.Minute)
 				s.Before(nil)
 				time.Sleep(time.Minute)
@@ -94,7 +92,7 @@ func TestWorkerSaysOnceThatHeartbeatsFail(t *testing.T) {
 
 func TestAFailedAttemptIsAWarningUnlessItIsToBeQuiet(t *testing.T) {
 	for quiet, want := range map[bool]int{false: 1, true: 0} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			id := create(t, c, client.Job{ID: "a"})
 			var log bytes.Buffer
 			config := client.WorkerConfig{QuietFailures: quiet, Logger: slog.New(slog.NewTextHandler(locked{new(sync.Mutex), &log}, nil))}
@@ -123,8 +121,8 @@ func TestWorkersLogByDefault(t *testing.T) {
 			stdlog.SetOutput(os.Stderr) // the other default had it redirected
 			stdlog.SetFlags(flags)
 		}()
-		s := fake.NewServer()
-		s.Before(func(context.Context, fake.Call) error { return fake.Fail(connect.CodeUnavailable, "away") })
+		s := faulty.Start(t)
+		s.Before(func(context.Context, faulty.Call) error { return faulty.Fail(connect.CodeUnavailable, "away") })
 		c := newClient(t, s)
 		stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) { return nil, nil })
 		time.Sleep(time.Millisecond)
@@ -137,69 +135,45 @@ func TestWorkersLogByDefault(t *testing.T) {
 	})
 }
 
-// shardAway answers heartbeats item by item as a node does whose shard has no leader.
-type shardAway struct {
-	*fake.Server
-	carillonv1connect.UnimplementedWorkerServiceHandler
-	isAway atomic.Bool
-	beats  atomic.Int32
-}
-
-func (s *shardAway) Do(req *http.Request) (*http.Response, error) {
-	if !s.isAway.Load() || !strings.HasSuffix(req.URL.Path, "/Heartbeat") {
-		return s.Server.Do(req)
+// shardAway responds to heartbeats item by item, as a node does whose shard has no leader.
+func shardAway(_ context.Context, call faulty.Call) error {
+	req, ok := call.Request.(*carillonv1.HeartbeatRequest)
+	if !ok {
+		return nil
 	}
-	_, handler := testrpc.Service(carillonv1connect.RegisterWorkerServiceHandler, s)
-	out := httptest.NewRecorder()
-	handler.ServeHTTP(out, req.Clone(req.Context()))
-	return out.Result(), nil
-}
-
-func (s *shardAway) Heartbeat(_ context.Context, req *carillonv1.HeartbeatRequest) (*carillonv1.HeartbeatResponse, error) {
-	s.beats.Add(1)
-	res := new(carillonv1.HeartbeatResponse)
-	for range req.GetItems() {
-		away := &carillonv1.ItemError{Code: "unavailable", Message: "no leader", RetryAfter: durationpb.New(time.Second)}
-		res.Results = append(res.Results, &carillonv1.HeartbeatResult{Error: away})
-	}
-	return res, nil
+	away := &carillonv1.ItemError{Code: "unavailable", Message: "no leader", RetryAfter: durationpb.New(time.Second)}
+	return faulty.Reply(&carillonv1.HeartbeatResponse{Results: slices.Repeat([]*carillonv1.HeartbeatResult{{Error: away}}, len(req.Items))})
 }
 
 // A shard without a leader is an outage, too, however many executions have progress to tell it.
 func TestWorkerSaysOnceThatAShardIsAway(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &shardAway{Server: fake.NewServer()}
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var log bytes.Buffer
 		var mu sync.Mutex
-		c, err := client.New("10.0.0.1:1", client.WithTransport(s))
-		if err != nil {
-			t.Fatal(err)
-		}
+		var failed atomic.Int64
 		ids := []string{create(t, c, client.Job{ID: "a"}), create(t, c, client.Job{ID: "b"})}
 		config := client.WorkerConfig{Concurrency: 2, Logger: slog.New(slog.NewTextHandler(locked{&mu, &log}, nil))}
 		stop := work(t, c, config, func(_ context.Context, e *client.Execution) ([]byte, error) {
-			s.isAway.Store(true)
+			s.Before(shardAway)
 			for range 20 {
 				if err := e.SetProgress([]byte("some")); err != nil {
 					t.Error(err)
 				}
 				time.Sleep(time.Second)
 			}
-			s.isAway.Store(false)
+			failed.Store(int64(s.Calls("Heartbeat")))
+			s.Before(nil)
 			time.Sleep(time.Minute)
 			return nil, nil
 		})
 		for _, id := range ids {
-			until(t, s.Server, id, succeeded)
+			until(t, s, id, succeeded)
 		}
 		stop()
-		if s.beats.Load() < 10 || strings.Count(log.String(), "\n") != 2 ||
+		if failed.Load() < 10 || strings.Count(log.String(), "\n") != 2 ||
 			!strings.Contains(log.String(), `level=WARN msg="heartbeat failed, retrying until the server responds"`) ||
 			!strings.Contains(log.String(), `level=INFO msg="heartbeats are succeeding again"`) {
-			t.Errorf("after %d heartbeats the log has: %s", s.beats.Load(), log.String())
-		}
-		if err := c.Close(); err != nil {
-			t.Error(err)
+			t.Errorf("after %d heartbeats the log has: %s", failed.Load(), log.String())
 		}
 	})
 }

@@ -15,13 +15,13 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func TestWorkerInAHurryEndsTheGrace_W3(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a"})
 		hurry := make(chan struct{})
 		config := client.WorkerConfig{Grace: time.Hour, Hurry: hurry}
 		stop := work(t, c, config, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
@@ -64,7 +64,7 @@ func TestStoppingWorkerWaitsForTheServer(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+			in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 				id := create(t, c, client.Job{ID: "a", Lease: time.Hour})
 				var log bytes.Buffer
 				var mu sync.Mutex
@@ -76,9 +76,9 @@ func TestStoppingWorkerWaitsForTheServer(t *testing.T) {
 				})
 				until(t, s, id, leased)
 				back := time.Now().Add(test.away)
-				s.Before(func(context.Context, fake.Call) error {
+				s.Before(func(context.Context, faulty.Call) error {
 					if time.Now().Before(back) {
-						return fake.Fail(connect.CodeUnavailable, "away")
+						return faulty.Fail(connect.CodeUnavailable, "away")
 					}
 					return nil
 				})
@@ -103,10 +103,10 @@ func TestStoppingWorkerWaitsForTheServer(t *testing.T) {
 
 // A handler finds that it cannot work now: what it has is given back, and no more is claimed until the gate opens.
 func TestGateHoldsClaimsBack(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		ids := []string{
-			create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}}),
-			create(t, c, client.Job{ID: "b", Retry: &client.RetryPolicy{MaxAttempts: 1}}),
+			create(t, c, client.Job{ID: "a"}),
+			create(t, c, client.Job{ID: "b"}),
 		}
 		var away atomic.Bool
 		away.Store(true)
@@ -133,7 +133,7 @@ func TestGateHoldsClaimsBack(t *testing.T) {
 			}
 			return nil, nil
 		})
-		time.Sleep(time.Hour)
+		time.Sleep(10 * time.Minute)
 		for _, id := range ids {
 			if e := s.Execution(id); e.GetState() != ready || e.GetAttempt() != 0 || e.GetAttemptsTotal() != 1 {
 				t.Errorf("execution %v", e)
@@ -168,12 +168,12 @@ func TestGateHoldsClaimsBack(t *testing.T) {
 
 // The server counts the delay: a lease tells nothing of its clock when the claim was repeated, or when that clock is virtual.
 func TestSnoozeForGoesByTheServersClock(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a"})
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "Claim" && call.N == 1 {
 				time.Sleep(8 * time.Second)
-				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+				return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 			}
 			return nil
 		})

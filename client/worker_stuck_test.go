@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -29,7 +29,7 @@ func countingLogger() (*slog.Logger, func(string) int) {
 
 func TestAWorkerEndsAtItsLimitOfStuckHandlers(t *testing.T) {
 	for maxStuck, wantError := range map[int]error{2: client.ErrWorkerStuck, 0: nil, -1: nil} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			logger, logged := countingLogger()
 			unblock, ended := make(chan struct{}), make(chan error, 1)
 			ctx, stop := context.WithCancel(t.Context())
@@ -75,7 +75,7 @@ func TestAWorkerEndsAtItsLimitOfStuckHandlers(t *testing.T) {
 }
 
 func TestAHandlerThatGetsStuckDuringTheShutdownEndsTheWorker(t *testing.T) {
-	in(t, func(t *testing.T, _ *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, _ *faulty.Server, c *client.Client) {
 		logger, _ := countingLogger()
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()

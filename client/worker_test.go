@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -34,7 +34,7 @@ const (
 )
 
 func TestWorkerGetsWhatTheProducerGaveAndReturnsItsResult(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		payload := []byte("a\x00b\xff")
 		at := time.Now().Add(time.Minute)
 		id := create(t, c, client.Job{
@@ -59,7 +59,7 @@ func TestWorkerGetsWhatTheProducerGaveAndReturnsItsResult(t *testing.T) {
 }
 
 func TestConcurrencyIsABoundAndIsUsed(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var ids []string
 		for i := range 50 {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i)}))
@@ -87,17 +87,17 @@ func TestConcurrencyIsABoundAndIsUsed(t *testing.T) {
 }
 
 func TestClaimWhoseAnswerIsLostIsRepeatedUnderItsId_W11(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var ids []string
 		for i := range 5 {
 			ids = append(ids, create(t, c, client.Job{ID: fmt.Sprint(i), Retry: &client.RetryPolicy{MaxAttempts: 1}}))
 		}
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if req, ok := call.Request.(*carillonv1.ClaimRequest); ok && call.N <= 5 && req.GetFirstTry() != (call.N == 1 || call.N == 5) {
 				t.Errorf("claim %d says first try: %t", call.N, req.GetFirstTry())
 			}
 			if call.Method == "Claim" && call.N <= 3 {
-				return fake.Fail(connect.CodeUnavailable, "the answer is lost")
+				return faulty.Fail(connect.CodeUnavailable, "the answer is lost")
 			}
 			return nil
 		})
@@ -119,14 +119,14 @@ func TestClaimWhoseAnswerIsLostIsRepeatedUnderItsId_W11(t *testing.T) {
 }
 
 func TestLostLeaseEndsTheHandlersContext_W2(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a"})
 		causes := make(chan error, 2)
 		stop := work(t, c, client.WorkerConfig{}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 			if e.Attempt == 2 {
 				return []byte("second"), nil
 			}
-			s.Take(id)
+			loseLease(s, id)
 			<-ctx.Done()
 			causes <- context.Cause(ctx)
 			return nil, ctx.Err()
@@ -143,7 +143,7 @@ func TestLostLeaseEndsTheHandlersContext_W2(t *testing.T) {
 }
 
 func TestCancelEndsTheHandlersContext_W4(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a"})
 		causes := make(chan error, 1)
 		stop := work(t, c, client.WorkerConfig{}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
@@ -166,7 +166,7 @@ func TestCancelEndsTheHandlersContext_W4(t *testing.T) {
 
 // The long poll of a worker with free places brings the cancel at once, however long the lease; without one a heartbeat does.
 func TestCancelArrivesAtOnceOnAnOpenLongPoll_W4(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Lease: time.Hour})
 		kept := create(t, c, client.Job{ID: "b", Lease: time.Hour})
 		ended := make(chan error, 1)
@@ -199,7 +199,7 @@ func TestCancelArrivesAtOnceOnAnOpenLongPoll_W4(t *testing.T) {
 func explode() { panic("boom") }
 
 func TestPanicIsAFailureThatTellsWhere(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
 		stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
 			explode()
@@ -228,7 +228,7 @@ func (e *unwrapped) Unwrap() error { return e.cause }
 // What a handler returns is its own mistake at worst: the attempt fails, and the worker goes on.
 func TestErrorThatCannotBeReadFailsTheAttemptAlone(t *testing.T) {
 	pass := func(next client.Handler) client.Handler { return next }
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		for name, err := range map[string]error{
 			"unread": (*unread)(nil), "unwrapped": (*unwrapped)(nil), "final": client.NonRetryable((*unread)(nil)),
 		} {
@@ -253,7 +253,7 @@ func TestErrorThatCannotBeReadFailsTheAttemptAlone(t *testing.T) {
 }
 
 func TestHandlerThatEndsItsGoroutineFailsTheAttempt(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
 		stop := work(t, c, client.WorkerConfig{Concurrency: 1}, func(_ context.Context, e *client.Execution) ([]byte, error) {
 			if e.ID == id {
@@ -270,7 +270,7 @@ func TestHandlerThatEndsItsGoroutineFailsTheAttempt(t *testing.T) {
 }
 
 func TestHandlersErrorDecidesWhatComesNext(t *testing.T) {
-	no := errors.New("no")
+	no, start := errors.New("no"), time.Date(2000, 1, 1, 0, 0, 1, 0, time.UTC)
 	tests := []struct {
 		name  string
 		err   error
@@ -284,22 +284,22 @@ func TestHandlersErrorDecidesWhatComesNext(t *testing.T) {
 		{"not retryable", client.NonRetryable(no), dead, 0, "no"},
 		{"not retryable, and no error", client.NonRetryable(nil), dead, 0, "the handler gave no reason"},
 		{"retry after, and no error", client.RetryAfter(nil, time.Hour), retrying, time.Hour, "the handler gave no reason"},
-		{"snooze", client.SnoozeUntil(time.Date(2000, 1, 2, 0, 0, 0, 0, time.UTC)), retrying, 24 * time.Hour, ""},
+		{"snooze", client.SnoozeUntil(start.Add(24 * time.Hour)), retrying, 24 * time.Hour, ""},
 		{"snooze for a while", fmt.Errorf("busy: %w", client.SnoozeFor(time.Hour)), retrying, time.Hour, ""},
 		{"text that is none, and long", errors.New("\xff\x00" + strings.Repeat("ä", 4000)), retrying, time.Second,
 			"\uFFFD\uFFFD" + strings.Repeat("ä", 2045)},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-				id := create(t, c, client.Job{ID: "a"})
-				began := time.Now()
+			in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+				time.Sleep(time.Until(start))
+				id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{JitterThousandths: new(uint32(0))}})
 				stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
 					return nil, test.err
 				})
 				e := until(t, s, id, test.state)
 				stop()
-				if test.next > 0 && !e.GetNextTime().AsTime().Equal(began.Add(test.next)) {
+				if test.next > 0 && !e.GetNextTime().AsTime().Equal(start.Add(test.next)) {
 					t.Errorf("next attempt at %s, want in %s", e.GetNextTime().AsTime(), test.next)
 				}
 				if e.GetError() != test.text {
@@ -311,8 +311,8 @@ func TestHandlersErrorDecidesWhatComesNext(t *testing.T) {
 }
 
 func TestStoppingWorkerGivesBackUncounted_W3(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a"})
 		stop := work(t, c, client.WorkerConfig{Grace: -1}, func(ctx context.Context, _ *client.Execution) ([]byte, error) {
 			<-ctx.Done()
 			if !errors.Is(context.Cause(ctx), client.ErrShutdown) {
@@ -346,7 +346,7 @@ func TestStoppingWorkerGivesBackUncounted_W3(t *testing.T) {
 }
 
 func TestStoppingWorkerLetsHandlersFinishWithinTheGrace(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a"})
 		stop := work(t, c, client.WorkerConfig{Grace: 10 * time.Second},
 			func(ctx context.Context, _ *client.Execution) ([]byte, error) {
@@ -366,10 +366,10 @@ func TestStoppingWorkerLetsHandlersFinishWithinTheGrace(t *testing.T) {
 }
 
 func TestClaimThatTheEndInterruptsIsSettled_W3(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		var stop func()
 		stopping := make(chan struct{})
-		s.After(func(ctx context.Context, call fake.Call) error {
+		s.After(func(ctx context.Context, call faulty.Call) error {
 			// The worker is stopped when the leases are granted but have not arrived.
 			if call.Method == "Claim" && call.N == 2 {
 				close(stopping)
@@ -395,12 +395,12 @@ func TestClaimThatTheEndInterruptsIsSettled_W3(t *testing.T) {
 }
 
 func TestClaimThatFailedIsSettledWhenTheEndComesBeforeItsNextTry_W3(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a"})
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a", Lease: time.Hour})
 		var lossless atomic.Bool
-		s.After(func(_ context.Context, call fake.Call) error {
+		s.After(func(_ context.Context, call faulty.Call) error {
 			if call.Method == "Claim" && !lossless.Load() {
-				return fake.Fail(connect.CodeUnavailable, "lost")
+				return faulty.Fail(connect.CodeUnavailable, "lost")
 			}
 			return nil
 		})
@@ -440,15 +440,16 @@ func (l locked) Write(b []byte) (int, error) {
 }
 
 func TestWorkGoesOnWhileTheServersAreAway_W13(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		id := create(t, c, client.Job{ID: "a"})
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
+		id := create(t, c, client.Job{ID: "a", Lease: time.Hour})
+		reportLeases(s, 30*time.Second)
 		var down, up time.Time
 		var mu sync.Mutex
-		s.Before(func(context.Context, fake.Call) error {
+		s.Before(func(context.Context, faulty.Call) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if time.Now().After(down) && time.Now().Before(up) {
-				return fake.Fail(connect.CodeUnavailable, "down")
+				return faulty.Fail(connect.CodeUnavailable, "down")
 			}
 			return nil
 		})
@@ -483,7 +484,7 @@ func TestAnOversizedResultSucceedsOnceAndCannotBeMisread(t *testing.T) {
 		"binary":       {result: append(quoted(client.MaxResult), 0xff), want: onlyMark},
 		"protobuf":     {result: quoted(client.MaxResult + 1), contentType: "application/protobuf", want: onlyMark},
 	} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			id := create(t, c, client.Job{ID: "a", ContentType: tc.contentType})
 			stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) { return tc.result, nil })
 			e := until(t, s, id, succeeded)
@@ -508,7 +509,7 @@ func TestAnOversizedResultSucceedsOnceAndCannotBeMisread(t *testing.T) {
 // The server takes no instant before 1970, and none needs it.
 func TestSnoozeUntilLongAgoIsAtOnce(t *testing.T) {
 	for _, year := range []int{1970, 1960, -1} {
-		in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+		in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 			id := create(t, c, client.Job{ID: "a"})
 			stop := work(t, c, client.WorkerConfig{}, func(_ context.Context, e *client.Execution) ([]byte, error) {
 				if e.Attempt == 2 {
@@ -525,7 +526,7 @@ func TestSnoozeUntilLongAgoIsAtOnce(t *testing.T) {
 }
 
 func TestHandlerMayChangeItsExecution(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a"})
 		stop := work(t, c, client.WorkerConfig{}, func(ctx context.Context, e *client.Execution) ([]byte, error) {
 			e.ID, e.Queue, e.Attempt = "mine", "mine", 7
@@ -538,7 +539,7 @@ func TestHandlerMayChangeItsExecution(t *testing.T) {
 }
 
 func TestSnoozeThatIsRefusedFailsTheAttempt(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
+	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		id := create(t, c, client.Job{ID: "a", Retry: &client.RetryPolicy{MaxAttempts: 1}})
 		stop := work(t, c, client.WorkerConfig{}, func(context.Context, *client.Execution) ([]byte, error) {
 			return nil, client.SnoozeUntil(time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC))
@@ -552,10 +553,7 @@ func TestSnoozeThatIsRefusedFailsTheAttempt(t *testing.T) {
 }
 
 func TestClaimThatIsRefusedForGoodEndsTheWorker(t *testing.T) {
-	in(t, func(t *testing.T, s *fake.Server, c *client.Client) {
-		s.Before(func(context.Context, fake.Call) error {
-			return fake.Fail(connect.CodeInvalidArgument, "queues[0]: bad")
-		})
+	in(t, func(t *testing.T, _ *faulty.Server, c *client.Client) {
 		w := client.NewWorker(c, client.WorkerConfig{Queues: []string{"bad queue"}}, idle)
 		if err := w.Run(t.Context()); !errors.Is(err, client.ErrInvalid) {
 			t.Errorf("ended with %v", err)
@@ -564,7 +562,7 @@ func TestClaimThatIsRefusedForGoodEndsTheWorker(t *testing.T) {
 }
 
 func TestWeightsAreOfTheWorkersQueues(t *testing.T) {
-	c := newClient(t, fake.NewServer())
+	c := dial(t, "", client.WithTransport(doer(silentNode)))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	nothing := func(context.Context, *client.Execution) ([]byte, error) { return nil, nil }
@@ -595,7 +593,7 @@ func TestWorkerConfigNamesTheFieldAtFault(t *testing.T) {
 		"weights":     {Queues: []string{"q"}, Weights: map[string]int{"q": 1001}},
 		"middleware":  {Queues: []string{"q"}, Middleware: []client.Middleware{nil}},
 	}
-	c := newClient(t, fake.NewServer())
+	c := dial(t, "", client.WithTransport(doer(silentNode)))
 	for field, config := range tests {
 		err := client.NewWorker(c, config, idle).Run(t.Context())
 		if !errors.Is(err, client.ErrInvalid) || !strings.HasPrefix(err.Error(), "run worker: invalid_argument: "+field+": ") {

@@ -16,12 +16,12 @@ import (
 
 const serverPackages = "{node,rpc,fsm,store}/... proto/carillon/{storage,cluster}/..."
 
-// importBans name packages that must not depend on others, even indirectly. Each ban may exempt one importer.
+// importBans name packages that must not depend on others, even indirectly. Each ban may exempt some importers.
 var importBans = []struct{ from, to, except string }{
 	{"node/...", "rpc/... internal/console/...", "node"},
 	{"rpc/...", "node/... store internal/console/...", ""},
-	{"{client,command,relay,notify,bench}/... internal/console/...", serverPackages, "client/clienttest"},
-	{"{client,command,relay,notify}/...", "internal/{console,api/access}/... internal/base/httpserver/...", "client/clienttest"},
+	{"{client,command,relay,notify,bench}/... internal/console/...", serverPackages, "client/clienttest/..."},
+	{"{client,command,relay,notify}/...", "internal/{console,api/access}/... internal/base/httpserver/...", "client/clienttest/..."},
 	{serverPackages + " internal/...", "{cli,client,command,relay,notify,bench}/...", ""},
 	{"{client,command,relay,notify}/... " + serverPackages, "internal/base/dburl github.com/jackc/...", "client/sqljobs/pgxjobs"},
 	{"cli/internal/{cmd,flags,connection,output,exit}", serverPackages, ""},
@@ -201,7 +201,7 @@ func (l layerTable) violations(g importGraph) (found []string) {
 			}
 		}
 		for _, ban := range importBans {
-			if matchesPackage(ban.from, pkg) && pkg != ban.except {
+			if matchesPackage(ban.from, pkg) && !matchesPackage(ban.except, pkg) {
 				if chain := g.chainTo(pkg, ban.to, map[string]bool{}); chain != nil {
 					found = append(found, "banned dependency: "+strings.Join(chain, " -> "))
 				}

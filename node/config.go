@@ -16,6 +16,7 @@ import (
 	"github.com/carillon-scheduler/carillon/internal/base/httpserver"
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/server/tuning"
+	"github.com/carillon-scheduler/carillon/node/clock"
 	"github.com/carillon-scheduler/carillon/node/internal/membership"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
 )
@@ -37,6 +38,10 @@ type Config struct {
 	Name string
 	// Listen is the host:port of the API. Port 0 picks a free port. The bound address is written to DataDir/address.
 	Listen string
+	// Listener, if set, is served instead of a socket at Listen, and is closed when the node stops. ClockSources, if set, replaces the
+	// machine's clocks. Together with InMemory, they let a test run a node under testing/synctest.
+	Listener     net.Listener
+	ClockSources clock.Sources
 	// Advertise is the host or host:port at which other nodes and clients reach this node, if that is not Listen. The port defaults to
 	// that of Listen. With Peers, it must equal the node's own entry.
 	Advertise string

@@ -84,7 +84,9 @@ func (n *Node) newClock(c *core, lastStampMS int64) (timecontrol.Keeper, error) 
 		}
 		return timecontrol.NewVirtual(c.work, n.cfg.VirtualClock, lastStampMS, c.stopping, n.logger, level), nil
 	}
-	cfg := clock.Config{StepLimit: n.cfg.ClockStepLimit, Hold: n.cfg.ClockHold, Logger: n.logger, Changed: c.clockChanged}
+	cfg := clock.Config{
+		StepLimit: n.cfg.ClockStepLimit, Hold: n.cfg.ClockHold, Sources: n.cfg.ClockSources, Logger: n.logger, Changed: c.clockChanged,
+	}
 	if n.cfg.clustered() {
 		cfg.Peers = n.peers.ClockOffsets
 	}

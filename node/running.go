@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net/http"
 
 	"github.com/carillon-scheduler/carillon/node/dispatch"
 	"github.com/carillon-scheduler/carillon/node/internal/timecontrol"
@@ -11,6 +12,8 @@ import (
 type Running struct {
 	// Address is the host:port of the API.
 	Address string
+	// Handler serves what Address serves, but without TLS and without the checks of a request's host and origin.
+	Handler http.Handler
 
 	dispatcher *dispatch.Dispatcher
 	work       *timecontrol.Work

@@ -76,7 +76,7 @@ func (n *Node) announce(ctx context.Context, s *services) error {
 	n.logger.Info("ready", "after", time.Since(n.started).Round(time.Millisecond).String())
 	address := n.web.Listener().Addr().String()
 	if n.cfg.Ready != nil {
-		n.cfg.Ready(&Running{Address: address, dispatcher: n.local.Dispatcher, work: s.work})
+		n.cfg.Ready(&Running{Address: address, Handler: n.web, dispatcher: n.local.Dispatcher, work: s.work})
 	}
 	return n.dir.WriteAddress(address)
 }

@@ -30,7 +30,9 @@ func (n *Node) bind() (err error) {
 	if err := n.loadTLS(); err != nil {
 		return err
 	}
-	if n.web, err = web.Listen(n.cfg.Listen, n.logger); err != nil {
+	if n.cfg.Listener != nil {
+		n.web = web.New(n.cfg.Listener, n.logger)
+	} else if n.web, err = web.Listen(n.cfg.Listen, n.logger); err != nil {
 		return err
 	}
 	if n.cfg.PprofListen != "" {

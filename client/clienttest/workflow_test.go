@@ -13,7 +13,6 @@ import (
 
 	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/client/clienttest"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -108,20 +107,6 @@ func TestOneCallersRefusalDoesNotFailAnothersJobInTheSequence(t *testing.T) {
 		})
 	}
 	callers.Wait()
-}
-
-func TestTheFakeRefusesSequencesAndWorkflows(t *testing.T) {
-	c, err := client.New("", client.WithTransport(fake.NewServer()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	for field, job := range map[string]client.Job{"sequence_key": {SequenceKey: "a"}, "steps": {Steps: []client.Step{{Name: "a"}}}} {
-		job.Schedule = client.After(0)
-		if _, err := c.Create(t.Context(), job); err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("%s: %v", field, err)
-		}
-	}
 }
 
 func TestATruncatedItemFailsWhereItIsRead(t *testing.T) {

@@ -5,11 +5,12 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/carillon-scheduler/carillon/client"
-	"github.com/carillon-scheduler/carillon/client/clienttest/fake"
+	"github.com/carillon-scheduler/carillon/client/clienttest/faulty"
 )
 
 const demoText = `Jobs in queue demo
@@ -20,16 +21,17 @@ const demoText = `Jobs in queue demo
 
 Running the jobs with a worker
   RECEIVED      JOB         ATTEMPT     LATE  OUTCOME
-  00:00:01.000  greeting    1 of 20       0s  succeeded
-  00:00:01.000  heartbeat   1 of 20       0s  succeeded
+  00:01:01.000  greeting    1 of 20       0s  succeeded
+  00:01:01.000  heartbeat   1 of 20       0s  succeeded
 `
 
 func TestDemoShowsWhatHappens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		api, err := client.New("", client.WithTransport(fake.NewServer()))
+		api, err := client.New("", client.WithTransport(faulty.Start(t)))
 		if err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(time.Until(time.Date(2000, time.January, 1, 0, 1, 0, 0, time.UTC))) // however long the node took to start
 		var out bytes.Buffer
 		if err := (&demonstration{api: api, out: &out}).run(t.Context()); err != nil {
 			t.Fatalf("%v\n%s", err, out.String())

@@ -38,8 +38,13 @@ func Listen(addr string, logger *slog.Logger) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w (is another server running? choose another port with --listen)", addr, err)
 	}
+	return New(l, logger), nil
+}
+
+// New returns a server for the connections of l.
+func New(l net.Listener, logger *slog.Logger) *Server {
 	plain := func(l net.Listener, h http.Handler) (net.Listener, http.Handler) { return l, h }
-	return &Server{listener: l, logger: logger, secure: plain}, nil
+	return &Server{listener: l, logger: logger, secure: plain}
 }
 
 // Limit makes the server accept its connections from l, and keep at most limit of them open at once.

@@ -1067,17 +1067,17 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"error_type\x18\v \x01(\tR\terrorType\x12%\n" +
 	"\x0eerror_location\x18\f \x01(\tR\rerrorLocation\x12\x14\n" +
 	"\x05tasks\x18\r \x03(\tR\x05tasks\x12%\n" +
-	"\x0eretrying_count\x18\x0e \x01(\x04R\rretryingCount2\xb0\a\n" +
-	"\x0eBacklogService\x12\xab\x01\n" +
-	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"Pڙ*\x1d\b\x03\x10\f0\x018\x02Z\x0fidempotency_keyp\x01x\x01\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\xc0\x01\n" +
-	"\x0fRetryExecutions\x12#.carillon.v1.RetryExecutionsRequest\x1a$.carillon.v1.RetryExecutionsResponse\"bڙ*?\b\x05\x10\x04\x1a\fwhere.tenant\"\vwhere.queue*\n" +
-	"executions0\x018\x05Z\n" +
-	"request_idp\x01x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/executions:retry\x12\xc9\x01\n" +
-	"\x10CancelExecutions\x12$.carillon.v1.CancelExecutionsRequest\x1a%.carillon.v1.CancelExecutionsResponse\"hڙ*D\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\n" +
-	"executions0\x018\x02Z\n" +
-	"request_idp\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/executions:cancel\x12\xab\x01\n" +
+	"\x0eretrying_count\x18\x0e \x01(\x04R\rretryingCount2\xa8\a\n" +
+	"\x0eBacklogService\x12\xa9\x01\n" +
+	"\x0eRetryExecution\x12\".carillon.v1.RetryExecutionRequest\x1a#.carillon.v1.RetryExecutionResponse\"Nڙ*\x1b\b\x03\x10\f0\x01Z\x0fidempotency_keyp\x01x\x01\x82\xd3\xe4\x93\x02):\x01*b\texecution\"\x19/v1/executions/{id}/retry\x12\xbe\x01\n" +
+	"\x0fRetryExecutions\x12#.carillon.v1.RetryExecutionsRequest\x1a$.carillon.v1.RetryExecutionsResponse\"`ڙ*=\b\x05\x10\x04\x1a\fwhere.tenant\"\vwhere.queue*\n" +
+	"executions0\x01Z\n" +
+	"request_idp\x01x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/executions:retry\x12\xc7\x01\n" +
+	"\x10CancelExecutions\x12$.carillon.v1.CancelExecutionsRequest\x1a%.carillon.v1.CancelExecutionsResponse\"fڙ*B\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\n" +
+	"executions0\x01Z\n" +
+	"request_idp\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/executions:cancel\x12\xa9\x01\n" +
 	"\n" +
-	"DeleteJobs\x12\x1e.carillon.v1.DeleteJobsRequest\x1a\x1f.carillon.v1.DeleteJobsResponse\"\\ڙ*>\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\x04jobs0\x038\x02Z\n" +
+	"DeleteJobs\x12\x1e.carillon.v1.DeleteJobsRequest\x1a\x1f.carillon.v1.DeleteJobsResponse\"Zڙ*<\b\x05\x10\x04\x1a\rfilter.tenant\"\ffilter.queue*\x04jobs0\x03Z\n" +
 	"request_idp\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/jobs:delete\x12\xab\x01\n" +
 	"\x10GroupDeadLetters\x12$.carillon.v1.GroupDeadLettersRequest\x1a%.carillon.v1.GroupDeadLettersResponse\"Jڙ*'\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\fdead-lettersP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/dead-letters/groups\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 

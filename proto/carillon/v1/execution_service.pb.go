@@ -1240,7 +1240,7 @@ type RequeueDeadLettersRequest struct {
 	PayloadText *string `protobuf:"bytes,8,opt,name=payload_text,json=payloadText,proto3,oneof" json:"payload_text,omitempty"`
 	// An alternative to payload: JSON text; in REST and in files, the JSON value itself.
 	PayloadJson *string `protobuf:"bytes,9,opt,name=payload_json,json=payloadJson,proto3,oneof" json:"payload_json,omitempty"`
-	// Selects the dead letters of one group. It fails with failed_precondition during a rolling upgrade from version 0.1.0.
+	// Selects the dead letters of one group.
 	Group *DeadLetterGroupFilter `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
 	// Gives each execution the current queue, payload, steps and other settings of its job, before the changes above. A workflow
 	// run keeps the results of the steps and items that succeeded, and is refused if the definition contradicts them. The
@@ -1780,12 +1780,14 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"s\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\xc3\b\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\xbf\b\n" +
 	"\x10ExecutionService\x12\x89\x01\n" +
 	"\fGetExecution\x12 .carillon.v1.GetExecutionRequest\x1a!.carillon.v1.GetExecutionResponse\"4ڙ*\n" +
-	"\b\x02\x10\fP\x01p\x01x\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x91\x01\n" +
-	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\"0ڙ*\f\b\x02\x10\f8\x03P\x01p\x01x\x03\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12}\n" +
-	"\tListSteps\x12\x1d.carillon.v1.ListStepsRequest\x1a\x1e.carillon.v1.ListStepsResponse\"1ڙ*\f\b\x02\x10\f8\x03P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/executions/{id}/steps\x12\x9c\x01\n" +
+	"\b\x02\x10\fP\x01p\x01x\x01\x82\xd3\xe4\x93\x02 b\texecution\x12\x13/v1/executions/{id}\x12\x8f\x01\n" +
+	"\x10GetExecutionLogs\x12$.carillon.v1.GetExecutionLogsRequest\x1a%.carillon.v1.GetExecutionLogsResponse\".ڙ*\n" +
+	"\b\x02\x10\fP\x01p\x01x\x03\x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/executions/{id}/logs\x12{\n" +
+	"\tListSteps\x12\x1d.carillon.v1.ListStepsRequest\x1a\x1e.carillon.v1.ListStepsResponse\"/ڙ*\n" +
+	"\b\x02\x10\fP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/executions/{id}/steps\x12\x9c\x01\n" +
 	"\x0eListExecutions\x12\".carillon.v1.ListExecutionsRequest\x1a#.carillon.v1.ListExecutionsResponse\"Aڙ*'\b\x02\x10\x03\x1a\x06tenant\"\x05queue*\n" +
 	"executions0\x04P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/executions\x12\xa1\x01\n" +
 	"\x0fCancelExecution\x12#.carillon.v1.CancelExecutionRequest\x1a$.carillon.v1.CancelExecutionResponse\"Cڙ*\x0f\b\x03\x10\f0\x01P\x01p\x01x\x01\x80\x01\x01\x82\xd3\xe4\x93\x02*:\x01*b\texecution\"\x1a/v1/executions/{id}/cancel\x12\xa4\x01\n" +

@@ -2240,7 +2240,7 @@ type LastRun struct {
 	Error string `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
 	// Whether the job has run but the record was removed at the end of its retention period.
 	Removed bool `protobuf:"varint,9,opt,name=removed,proto3" json:"removed,omitempty"`
-	// The nominal time of the removed run of a recurring job. Unset if it was removed before state machine level 3.
+	// The nominal time of the removed run of a recurring job. Unset if it was removed by a version before 0.3.0.
 	RemovedTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=removed_time,json=removedTime,proto3" json:"removed_time,omitempty"`
 	// The final state of that run.
 	RemovedState  ExecutionState `protobuf:"varint,11,opt,name=removed_state,json=removedState,proto3,enum=carillon.v1.ExecutionState" json:"removed_state,omitempty"`

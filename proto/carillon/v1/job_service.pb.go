@@ -399,7 +399,7 @@ type BatchCreateJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result per item.
 	Results []*BatchCreateJobsResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	// Set, with with_details, if every node knows ordered keys. An ordered key is an idempotency key that consists of "carillon-job-id."
+	// Set if the request has with_details. An ordered key is an idempotency key that consists of "carillon-job-id."
 	// and 20 letters or digits, which become the id of a job that has none. Jobs with ascending ids are cheaper to store.
 	AcceptsOrderedKeys bool `protobuf:"varint,2,opt,name=accepts_ordered_keys,json=acceptsOrderedKeys,proto3" json:"accepts_ordered_keys,omitempty"`
 	unknownFields      protoimpl.UnknownFields

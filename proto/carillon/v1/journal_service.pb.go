@@ -1311,7 +1311,7 @@ type RecordJournalResult struct {
 	LeaseLost bool `protobuf:"varint,3,opt,name=lease_lost,json=leaseLost,proto3" json:"lease_lost,omitempty"`
 	// With invalid_argument, no attempt can succeed: a limit is exceeded, or the name has an entry of another kind.
 	Error *ItemError `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
-	// The journal just after this item. Set together with entry, from level 5.
+	// The journal just after this item. Set together with entry.
 	Status        *JournalStatus `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2319,15 +2319,18 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x17JOURNAL_STATE_TIMED_OUT\x10\x03\x12\x18\n" +
 	"\x14JOURNAL_STATE_FAILED\x10\x04\x12\x1b\n" +
 	"\x17JOURNAL_STATE_CANCELLED\x10\x05\x12\x1b\n" +
-	"\x17JOURNAL_STATE_TOO_LARGE\x10\x062\xe1\x06\n" +
-	"\x0eJournalService\x12\x88\x01\n" +
-	"\rRecordJournal\x12!.carillon.v1.RecordJournalRequest\x1a\".carillon.v1.RecordJournalResponse\"0ڙ*\x0e\b\x04\x10\x108\x04H\x01P\x01p\x04x\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/workers/journal\x12\x8d\x01\n" +
-	"\vLoadJournal\x12\x1f.carillon.v1.LoadJournalRequest\x1a .carillon.v1.LoadJournalResponse\";ڙ*\f\b\x04\x10\x108\x04P\x01p\x04x\x03\x82\xd3\xe4\x93\x02%:\x01*\" /v1/executions/{id}/load-journal\x12\x91\x01\n" +
-	"\fAwaitJournal\x12 .carillon.v1.AwaitJournalRequest\x1a!.carillon.v1.AwaitJournalResponse\"<ڙ*\f\b\x04\x10\x108\x05P\x01p\x04x\x03\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/executions/{id}/await-journal\x12\x82\x01\n" +
+	"\x17JOURNAL_STATE_TOO_LARGE\x10\x062\xd5\x06\n" +
+	"\x0eJournalService\x12\x86\x01\n" +
+	"\rRecordJournal\x12!.carillon.v1.RecordJournalRequest\x1a\".carillon.v1.RecordJournalResponse\".ڙ*\f\b\x04\x10\x10H\x01P\x01p\x04x\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/workers/journal\x12\x8b\x01\n" +
+	"\vLoadJournal\x12\x1f.carillon.v1.LoadJournalRequest\x1a .carillon.v1.LoadJournalResponse\"9ڙ*\n" +
+	"\b\x04\x10\x10P\x01p\x04x\x03\x82\xd3\xe4\x93\x02%:\x01*\" /v1/executions/{id}/load-journal\x12\x8f\x01\n" +
+	"\fAwaitJournal\x12 .carillon.v1.AwaitJournalRequest\x1a!.carillon.v1.AwaitJournalResponse\":ڙ*\n" +
+	"\b\x04\x10\x10P\x01p\x04x\x03\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/executions/{id}/await-journal\x12\x80\x01\n" +
 	"\n" +
-	"GetJournal\x12\x1e.carillon.v1.GetJournalRequest\x1a\x1f.carillon.v1.GetJournalResponse\"3ڙ*\f\b\x02\x10\f8\x04P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/executions/{id}/journal\x12\x95\x01\n" +
-	"\x0fSignalExecution\x12#.carillon.v1.SignalExecutionRequest\x1a$.carillon.v1.SignalExecutionResponse\"7ڙ*\x0e\b\x03\x10\f0\x018\x04P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/executions/{id}/signal\x12}\n" +
-	"\tSignalJob\x12\x1d.carillon.v1.SignalJobRequest\x1a\x1e.carillon.v1.SignalJobResponse\"1ڙ*\x0e\b\x03\x10\t0\x018\x04P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/jobs/{id}/signal\x1a\x04\xe0\x99*\x01BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"GetJournal\x12\x1e.carillon.v1.GetJournalRequest\x1a\x1f.carillon.v1.GetJournalResponse\"1ڙ*\n" +
+	"\b\x02\x10\fP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/executions/{id}/journal\x12\x93\x01\n" +
+	"\x0fSignalExecution\x12#.carillon.v1.SignalExecutionRequest\x1a$.carillon.v1.SignalExecutionResponse\"5ڙ*\f\b\x03\x10\f0\x01P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/executions/{id}/signal\x12{\n" +
+	"\tSignalJob\x12\x1d.carillon.v1.SignalJobRequest\x1a\x1e.carillon.v1.SignalJobResponse\"/ڙ*\f\b\x03\x10\t0\x01P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/jobs/{id}/signal\x1a\x04\xe0\x99*\x01BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_journal_service_proto_rawDescOnce sync.Once

@@ -1131,14 +1131,14 @@ const file_carillon_v1_region_service_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12A\n" +
-	"\x0erecovery_point\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveryPoint2\xd2\x04\n" +
+	"\x0erecovery_point\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\rrecoveryPoint2\xce\x04\n" +
 	"\rRegionService\x12\x83\x01\n" +
 	"\n" +
-	"GetRegions\x12\x1e.carillon.v1.GetRegionsRequest\x1a\x1f.carillon.v1.GetRegionsResponse\"4ڙ*\x15\b\x02\x10\x06*\acluster@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/cluster/regions\x12\x88\x01\n" +
+	"GetRegions\x12\x1e.carillon.v1.GetRegionsRequest\x1a\x1f.carillon.v1.GetRegionsResponse\"4ڙ*\x15\b\x02\x10\x06*\acluster@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/cluster/regions\x12\x86\x01\n" +
 	"\n" +
-	"SetRegions\x12\x1e.carillon.v1.SetRegionsRequest\x1a\x1f.carillon.v1.SetRegionsResponse\"9ڙ*\x17\b\x06\x10\x06*\acluster0\x018\x03P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/cluster/regions\x12\x97\x01\n" +
+	"SetRegions\x12\x1e.carillon.v1.SetRegionsRequest\x1a\x1f.carillon.v1.SetRegionsResponse\"7ڙ*\x15\b\x06\x10\x06*\acluster0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/cluster/regions\x12\x95\x01\n" +
 	"\n" +
-	"SwitchOver\x12\x1e.carillon.v1.SwitchOverRequest\x1a\x1f.carillon.v1.SwitchOverResponse\"Hڙ*\x1b\b\x06\x10\x06*\vregion/{to}0\x018\x03P\x01p\x01x\x01\x82\xd3\xe4\x93\x02#:\x01*\"\x1e/v1/cluster/regions/switchover\x12\x8f\x01\n" +
+	"SwitchOver\x12\x1e.carillon.v1.SwitchOverRequest\x1a\x1f.carillon.v1.SwitchOverResponse\"Fڙ*\x19\b\x06\x10\x06*\vregion/{to}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02#:\x01*\"\x1e/v1/cluster/regions/switchover\x12\x8f\x01\n" +
 	"\bFailOver\x12\x1c.carillon.v1.FailOverRequest\x1a\x1d.carillon.v1.FailOverResponse\"Fڙ*\x1b\b\x06\x10\x06*\vregion/{to}0\x06@\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/cluster/regions/failover\x1a\x04ؙ*@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (

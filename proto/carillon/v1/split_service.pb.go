@@ -1039,14 +1039,14 @@ const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\x10SPLIT_PHASE_DONE\x10\x06\x12\x1a\n" +
 	"\x16SPLIT_PHASE_CANCELLING\x10\a\x12\x19\n" +
 	"\x15SPLIT_PHASE_CANCELLED\x10\b\x12\x16\n" +
-	"\x12SPLIT_PHASE_FAILED\x10\t2\xe0\x05\n" +
-	"\fSplitService\x12\x8c\x01\n" +
+	"\x12SPLIT_PHASE_FAILED\x10\t2\xdc\x05\n" +
+	"\fSplitService\x12\x8a\x01\n" +
 	"\n" +
-	"SplitShard\x12\x1e.carillon.v1.SplitShardRequest\x1a\x1f.carillon.v1.SplitShardResponse\"=ڙ*\x1d\b\x06\x10\x06*\rshard/{shard}0\x018\x03P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/cluster/split\x12\x94\x01\n" +
+	"SplitShard\x12\x1e.carillon.v1.SplitShardRequest\x1a\x1f.carillon.v1.SplitShardResponse\";ڙ*\x1b\b\x06\x10\x06*\rshard/{shard}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/cluster/split\x12\x94\x01\n" +
 	"\vCancelSplit\x12\x1f.carillon.v1.CancelSplitRequest\x1a .carillon.v1.CancelSplitResponse\"Bڙ*\x1b\b\x05\x10\x06*\rshard/{shard}0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/cluster/split/cancel\x12y\n" +
 	"\bGetSplit\x12\x1c.carillon.v1.GetSplitRequest\x1a\x1d.carillon.v1.GetSplitResponse\"0ڙ*\x13\b\x02\x10\x06*\aclusterP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/cluster/split\x12\x8a\x01\n" +
-	"\fGetAutoSplit\x12 .carillon.v1.GetAutoSplitRequest\x1a!.carillon.v1.GetAutoSplitResponse\"5ڙ*\x13\b\x02\x10\x06*\aclusterP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/cluster/auto-split\x12\x9a\x01\n" +
-	"\x0fUpdateAutoSplit\x12#.carillon.v1.UpdateAutoSplitRequest\x1a$.carillon.v1.UpdateAutoSplitResponse\"<ڙ*\x17\b\x06\x10\x06*\acluster0\x018\x03P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1b:\x01*2\x16/v1/cluster/auto-split\x1a\x05ؙ*\x80\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\fGetAutoSplit\x12 .carillon.v1.GetAutoSplitRequest\x1a!.carillon.v1.GetAutoSplitResponse\"5ڙ*\x13\b\x02\x10\x06*\aclusterP\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/cluster/auto-split\x12\x98\x01\n" +
+	"\x0fUpdateAutoSplit\x12#.carillon.v1.UpdateAutoSplitRequest\x1a$.carillon.v1.UpdateAutoSplitResponse\":ڙ*\x15\b\x06\x10\x06*\acluster0\x01P\x01p\x01x\x01\x82\xd3\xe4\x93\x02\x1b:\x01*2\x16/v1/cluster/auto-split\x1a\x05ؙ*\x80\x02BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_split_service_proto_rawDescOnce sync.Once

@@ -187,9 +187,10 @@ const file_carillon_v1_step_service_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken2\x97\x01\n" +
-	"\vStepService\x12\x80\x01\n" +
-	"\tListItems\x12\x1d.carillon.v1.ListItemsRequest\x1a\x1e.carillon.v1.ListItemsResponse\"4ڙ*\f\b\x04\x10\x108\x03P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/executions/{id}/items\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken2\x94\x01\n" +
+	"\vStepService\x12~\n" +
+	"\tListItems\x12\x1d.carillon.v1.ListItemsRequest\x1a\x1e.carillon.v1.ListItemsResponse\"2ڙ*\n" +
+	"\b\x04\x10\x10P\x01p\x01x\x02\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/executions/{id}/items\x1a\x05ؙ*\x80\bBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_step_service_proto_rawDescOnce sync.Once

@@ -327,9 +327,9 @@ const file_carillon_v1_undelete_service_proto_rawDesc = "" +
 	"\x1aUNDELETE_OUTCOME_RECREATED\x10\x03\x12\x1c\n" +
 	"\x18UNDELETE_OUTCOME_EXPIRED\x10\x04\x12\x19\n" +
 	"\x15UNDELETE_OUTCOME_BUSY\x10\x05\x12\x1c\n" +
-	"\x18UNDELETE_OUTCOME_REFUSED\x10\x062\xaa\x01\n" +
-	"\x0fUndeleteService\x12\x8f\x01\n" +
-	"\fUndeleteJobs\x12 .carillon.v1.UndeleteJobsRequest\x1a!.carillon.v1.UndeleteJobsResponse\":ڙ*\x1f\b\x06\x10\x06*\x0ftenant/{tenant}0\x068\x04P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/undelete\x1a\x05ؙ*\x80@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x18UNDELETE_OUTCOME_REFUSED\x10\x062\xa8\x01\n" +
+	"\x0fUndeleteService\x12\x8d\x01\n" +
+	"\fUndeleteJobs\x12 .carillon.v1.UndeleteJobsRequest\x1a!.carillon.v1.UndeleteJobsResponse\"8ڙ*\x1d\b\x06\x10\x06*\x0ftenant/{tenant}0\x06P\x01p\x03x\x01\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/undelete\x1a\x05ؙ*\x80@BEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_undelete_service_proto_rawDescOnce sync.Once

@@ -359,7 +359,7 @@ type Lease struct {
 	// If set, derive the idempotency keys of durable steps from this instead of execution_id. A child job has it, because it gets another
 	// execution id if its parent starts it again after a restore. See RecordJournalItem.with_key_scope.
 	KeyScope string `protobuf:"bytes,40,opt,name=key_scope,json=keyScope,proto3" json:"key_scope,omitempty"`
-	// The state machine level that all shards have reached, from level 5. It is 0 below that.
+	// The state machine level that all shards have reached.
 	Level uint32 `protobuf:"varint,25,opt,name=level,proto3" json:"level,omitempty"`
 	// How many of the earlier attempts do not count towards max_attempts, because they preceded a requeue, a suspension or a new journal
 	// entry. If this attempt fails, max_attempts - (attempt - uncounted_attempts) remain. Recording an entry raises it to attempt - 1.
@@ -696,7 +696,7 @@ type HeartbeatItem struct {
 	// New lines of the attempt's log; see LogLine.
 	Logs []*LogLine `protobuf:"bytes,5,rep,name=logs,proto3" json:"logs,omitempty"`
 	// Declares that the worker stops the attempt at its timeout, and reports that once the work has really ended. From then on,
-	// heartbeats extend the lease beyond the timeout, so that no retry starts beside the work. Ignored below level 3.
+	// heartbeats extend the lease beyond the timeout, so that no retry starts beside the work.
 	WorkerEnforcesTimeout bool `protobuf:"varint,10,opt,name=worker_enforces_timeout,json=workerEnforcesTimeout,proto3" json:"worker_enforces_timeout,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
@@ -1139,7 +1139,7 @@ type Failed struct {
 	Unstarted bool `protobuf:"varint,20,opt,name=unstarted,proto3" json:"unstarted,omitempty"`
 	// Declares that this worker is too old for the job, for example because it lacks the handler. The execution is then offered
 	// again every 1 to 30 s without using an attempt, until this long after the first such report. After that, the report is an
-	// ordinary failure. At most 7 days. Ignored below level 4.
+	// ordinary failure. At most 7 days.
 	WaitForUpgrade *durationpb.Duration `protobuf:"bytes,4,opt,name=wait_for_upgrade,json=waitForUpgrade,proto3" json:"wait_for_upgrade,omitempty"`
 	// The name of the failed function in the journal whose error the handler did not handle. A requeue forgets that entry, so that the
 	// function is called again. Leave it empty if the handler has recorded anything since it received the error, because that may have

@@ -58,9 +58,7 @@ func TestTheRunbookRepairsAShard(t *testing.T) {
 	parallel(t)
 	s := startServer(t, "", "--shards", "1")
 	r := newReader(t, s)
-	await(t, "the node accepts a job that needs level 2", func() bool {
-		return r.shell(r.dir, "carillon jobs create --id later --in 24h --attempt-timeout 1m").Run() == nil
-	})
+	requireOK(t, r.shell(r.dir, "carillon jobs create --id later --in 24h --attempt-timeout 1m").Run())
 	s.stopCleanly()
 	plantWrongCounter(t, s.dir, 1)
 	s.start()

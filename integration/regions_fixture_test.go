@@ -157,7 +157,7 @@ func (s *server) regions() *carillonv1.Regions {
 	return res.GetRegions()
 }
 
-// setRegions sets the regions. A new cluster refuses that until its shards have reached their level.
+// setRegions sets the regions. It repeats the call while a new cluster refuses it.
 func (s *server) setRegions(home, standby string) {
 	s.t.Helper()
 	var err error

@@ -165,7 +165,11 @@ func (s *server) local(store string) (Local, error) {
 
 // Probe, Join and NodeStatus delegate to Member.
 func (s *server) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
-	return s.cfg.Member.Probe(ctx, req)
+	res, err := s.cfg.Member.Probe(ctx, req)
+	if err != nil { // the caller logs the reason, which a plain error would not carry
+		return nil, connect.NewError(connect.CodeFailedPrecondition, err.Error())
+	}
+	return res, nil
 }
 
 func (s *server) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/carillon-scheduler/carillon/internal/control"
 	"github.com/carillon-scheduler/carillon/internal/control/etcdplane"
 	"github.com/carillon-scheduler/carillon/internal/server/lineage"
@@ -248,7 +246,7 @@ func (dg *DiskGuard) WatchForeignPeers(ctx context.Context, alarms *alarm.Board)
 // Probe returns this node's identity, and what it knows about the caller's store. It is served even while the node is starting.
 func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*clusterv1.ProbeResponse, error) {
 	if err := dg.refuseOldCaller(ctx, req.GetStoreUuid(), req.GetAddress()); err != nil {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, err.Error())
+		return nil, err
 	}
 	ident := dg.dir.Ident()
 	res := &clusterv1.ProbeResponse{

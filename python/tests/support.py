@@ -108,7 +108,10 @@ class Call:
 
 
 class Proxy(ThreadingHTTPServer):
-    """A reverse proxy. Its intercept function returns the reply to each call, or None to break the connection."""
+    """A reverse proxy. Its intercept function returns the reply to each call, or None to break the connection.
+
+    GetClock, with which a client checks the server's version, goes to intercept_clock instead, and is not listed in calls.
+    """
 
     def __init__(self, target: str) -> None:
         super().__init__(("127.0.0.1", 0), _ProxyHandler)
@@ -116,6 +119,7 @@ class Proxy(ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.calls: list[Call] = []
         self.intercept: Callable[[Call], Reply | None] = lambda call: call.forward()
+        self.intercept_clock = self.intercept
         self.closed = threading.Event()
         threading.Thread(target=self.serve_forever, args=[0.02], daemon=True).start()
 
@@ -137,10 +141,8 @@ class Proxy(ThreadingHTTPServer):
 
         self.intercept = intercept
 
-    def reject_field(self, name: str) -> None:
-        """Behaves like a server that is too old to know a field."""
-        rejection = Reply(400, {"code": "invalid_argument", "message": f"unmarshal: unknown field {name}"})
-        self.intercept = lambda call: rejection if name in str(call.body) else call.forward()
+    def report_revision(self, revision: int) -> None:
+        self.intercept_clock = lambda call: Reply(200, {"apiRevision": revision})
 
     def limit_size(self, limit: int) -> None:
         self.intercept = lambda call: Reply(413) if call.size > limit else call.forward()
@@ -155,8 +157,12 @@ class _ProxyHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         data = self.rfile.read(int(self.headers["Content-Length"]))
         call = Call(self.path.rpartition("/")[2], json.loads(data), len(data), lambda: self._forward(data))
-        self.server.calls.append(call)
-        if reply := self.server.intercept(call):
+        if call.method == "GetClock":
+            reply = self.server.intercept_clock(call)
+        else:
+            self.server.calls.append(call)
+            reply = self.server.intercept(call)
+        if reply:
             self.send_response(reply.status)
             for name, value in reply.headers.items():
                 self.send_header(name, value)

@@ -1,4 +1,5 @@
 import asyncio
+import contextlib
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -133,12 +134,33 @@ def test_a_quota_is_final_but_overload_is_retried_within_a_budget(make_app, prox
     assert 20 < len(proxy.calls) < 60
 
 
-def test_an_option_is_not_sent_to_a_server_that_is_too_old(make_app, proxy, server):
-    proxy.intercept = lambda call: Reply(200, {}) if call.method == "GetClock" else call.forward()
-    with pytest.raises(carillon.CarillonError, match="too old to support unique_key"):
-        make_app(proxy.address).job("a", unique_key="k").enqueue()
-    make_app([proxy.address, server.address]).job("a", unique_key="k").enqueue()
-    assert not proxy.bodies("CreateJob")
+def test_a_server_before_0_6_0_gets_only_the_calls_of_the_cluster_service_until_it_is_upgraded(make_app, proxy, server):
+    proxy.report_revision(5)
+    app = make_app(proxy.address)
+    with pytest.raises(carillon.CarillonError, match=r"older than 0\.6\.0, and must be upgraded first") as raised:
+        app.job("a").enqueue()
+    assert (raised.value.code, raised.value.not_applied) == ("failed_precondition", True)
+    make_app([proxy.address, f"127.0.0.1:{free_port()}", server.address]).job("a").enqueue()
+    app.client.call("ClusterService/GetCluster", {})
+    assert [call.method for call in proxy.calls if call.method != "Check"] == ["GetCluster"]
+
+    def enqueue():
+        with contextlib.suppress(carillon.CarillonError):
+            return app.job("a").enqueue()
+
+    proxy.report_revision(6)
+    eventually(enqueue)
+
+
+def test_an_address_is_checked_once_and_again_after_it_was_unavailable(make_app, proxy):
+    app = make_app(proxy.address)
+    app.job("a").enqueue()
+    proxy.report_revision(5)
+    app.job("a").enqueue()
+    proxy.intercept = lambda call: None
+    with pytest.raises(carillon.CarillonError, match="must be upgraded") as raised:
+        app.job("a").enqueue()
+    assert not raised.value.not_applied and len(proxy.calls) == 3
 
 
 @pytest.mark.parametrize("fault", ["refused", "bad gateway", "isolated", "frozen"])
@@ -148,6 +170,7 @@ def test_a_call_moves_to_another_node(make_app, proxy, server, queue, fault):
         "isolated": lambda call: Reply(503, {"code": "unavailable"}, {"Carillon-Isolated": "true"}),
         "frozen": lambda call: proxy.closed.wait() and None,
     }.get(fault)
+    proxy.intercept_clock = proxy.intercept
     app = make_app([f"127.0.0.1:{free_port()}" if fault == "refused" else proxy.address, server.address])
     # The long poll would stay at a frozen node for 40 seconds.
     job = server.client.enqueue(app.job("a"))

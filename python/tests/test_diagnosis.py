@@ -114,16 +114,6 @@ def test_long_names_are_cut_between_characters():
     assert origin == {"errorType": "a" + "é" * 127, "errorLocation": "é" * 253 + ".py:1"}
 
 
-def test_a_server_that_rejects_the_location_gets_the_failure(make_app, proxy, work):
-    proxy.reject_field("errorLocation")
-    app = make_app(proxy.address)
-    task = app.task(name="divide", retry=ONE_ATTEMPT)(lambda: 1 / 0)
-    work(app)
-    with pytest.raises(carillon.JobFailed) as failure:
-        task.enqueue().result(HANG)
-    assert failure.value.error == "ZeroDivisionError: division by zero"
-
-
 LOGGING = """
 LOGGING = {"version": 1, "handlers": {"console": {"class": "logging.StreamHandler"}}, "root": {"handlers": %s, "level": "INFO"}}
 """

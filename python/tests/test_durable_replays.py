@@ -85,20 +85,27 @@ def test_a_recorded_call_ignores_its_arguments_and_the_past_means_no_wait(app, c
     assert job.result(0) is None and outcomes_of(app.client, job) == ["snoozed", "snoozed", "succeeded"]
 
 
-def test_no_function_runs_on_a_server_that_is_too_old(make_app, proxy, work):
+def test_a_task_that_catches_an_error_waits_until_the_upgrade_is_finished(make_app, proxy, work):
     app, ran = make_app(proxy.address), []
 
     def hide_level(call):
         reply = call.forward()
         for lease in reply.body.get("leases", []):
-            del lease["level"]
+            lease["level"] = 5
         return reply
 
+    @app.task
+    def order():
+        try:
+            current().run("charge", lambda: 1 / 0)
+        except ZeroDivisionError:
+            current().run("refund", ran.append, 1)
+
     proxy.intercept = hide_level
-    app.task(name="order")(lambda: current().run("charge", ran.append, 1)).enqueue()
+    order.enqueue()
     work(app, wait_for_upgrade=60)
     failed = eventually(lambda: proxy.bodies("Complete"))[0]["items"][0]["failed"]
-    assert "0.5.0" in failed["error"] and failed["waitForUpgrade"] == "60.000s" and not ran
+    assert "finish the upgrade" in failed["error"] and failed["waitForUpgrade"] == "60.000s" and not ran
 
 
 def test_no_function_runs_when_the_journal_is_full(app, work):

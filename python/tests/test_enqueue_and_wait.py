@@ -18,7 +18,7 @@ def add(make_app, app, proxy, work):
 
 
 def methods(proxy):
-    return [call.method for call in proxy.calls if call.method != "GetClock"]
+    return [call.method for call in proxy.calls]
 
 
 @pytest.mark.parametrize("asynchronous", [False, True])
@@ -34,13 +34,6 @@ def test_a_lost_response_creates_no_second_job(add, app, proxy, queue):
     proxy.lose_first_response("CreateJob")
     assert add.job(1, 2).enqueue_and_wait(HANG) == 3
     assert len(jobs_in(app.client, queue)) == 1
-
-
-def test_an_older_server_gets_two_requests(add, proxy):
-    proxy.intercept = lambda call: Reply(200, {"apiRevision": 4}) if call.method == "GetClock" else call.forward()
-    assert add.job(1, 2).enqueue_and_wait(HANG) == 3
-    assert methods(proxy) == ["CreateJob", "WaitJob"]
-    assert "wait" not in proxy.bodies("CreateJob")[0]
 
 
 def test_a_timeout_names_the_job(app):

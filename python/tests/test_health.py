@@ -78,6 +78,35 @@ def test_a_refused_token_is_a_problem_but_an_outage_is_not(make_app, proxy, star
     expect_health(worker, probe)
 
 
+def test_a_worker_says_that_its_server_is_too_old_and_works_after_the_upgrade(app, make_app, proxy, start, caplog):
+    proxy.report_revision(5)
+    worker_app = make_app(proxy.address)
+    worker_app.task(name="answer")(lambda: 42)
+    job = app.job("answer").enqueue()
+    worker, probe = start(worker_app)
+    expect_problem(worker, probe, "the server is older than 0.6.0, and must be upgraded first")
+    eventually(lambda: "must be upgraded first" in caplog.text)
+    assert not proxy.calls
+    proxy.report_revision(6)
+    assert job.result(HANG) == 42
+    expect_health(worker, probe)
+
+
+def test_an_outcome_waits_for_a_server_that_is_new_enough(app, make_app, proxy, start):
+    def roll_back(call):
+        if call.method != "Complete" or len(proxy.bodies("Complete")) > 1:
+            return call.forward()
+        proxy.intercept_clock = lambda call: checks.append(call) or Reply(200, {"apiRevision": 5})
+
+    worker_app, checks, proxy.intercept = make_app(proxy.address), [], roll_back
+    worker_app.task(name="answer")(lambda: 42)
+    job = app.job("answer", retry=ONE_ATTEMPT).enqueue()
+    start(worker_app)
+    eventually(lambda: len(checks) >= 2)
+    proxy.report_revision(6)
+    assert job.result(HANG) == 42
+
+
 def test_stuck_tasks_are_a_problem_when_they_hold_every_slot(app, start, caplog):
     finish = threading.Event()
     task = app.task(name="wait", retry=ONE_ATTEMPT, attempt_timeout=1)(lambda: finish.wait(HANG))

@@ -5,7 +5,6 @@ import pytest
 from support import HANG, ROOT
 
 from carillon import BatchError, CarillonError, Retry
-from carillon.options import revision_needed
 
 SOON = datetime.now(timezone.utc) + timedelta(days=1)
 WITHOUT_OPTION = {"payloadText", "payloadJson", "payloadRef"}
@@ -13,13 +12,13 @@ WITHOUT_OPTION = {"payloadText", "payloadJson", "payloadRef"}
 
 
 def proto_fields(message, path=()):
-    """Yields the path and the API revision of each field of a message, and of the messages in it."""
+    """Yields the path of each field of a message, and of the messages in it."""
     source = (ROOT / "proto/carillon/v1/job.proto").read_text()
     body = re.search(rf"^message {re.escape(message)} {{(.*?)^}}", source, re.DOTALL | re.MULTILINE)
-    for kind, name, options in re.findall(r"(\S+) (\w+) = \d+([^;]*);", re.sub("//.*", "", body[1]) if body else ""):
+    for kind, name in re.findall(r"(\S+) (\w+) = \d+[^;]*;", re.sub("//.*", "", body[1]) if body else ""):
         field = (*path, re.sub("_(.)", lambda match: match[1].upper(), name))
         if field[-1] not in WITHOUT_OPTION:
-            yield field, int(since[1]) if (since := re.search(r"revision\D+(\d+)", options)) else 1
+            yield field
             yield from proto_fields(kind, field)
 
 
@@ -47,17 +46,9 @@ def test_every_field_of_a_job_has_an_option_that_the_server_accepts(make_app, pr
     exclusions = dict(exclude_dates="2030-12-24", exclude_weekdays="SUN", exclude_cron="* * 1 * *")
     app.job("a").schedule(queue, cron="0 2 * * *", zone="UTC", gap="skip", repeat="last", dialect="standard", **bounds, **exclusions)
 
-    sent, fields = [call.body["job"] for call in proxy.calls if "job" in call.body], dict(proto_fields("JobSpec"))
+    sent, fields = [call.body["job"] for call in proxy.calls if "job" in call.body], list(proto_fields("JobSpec"))
     assert ("schedule", "cron", "exclude", "dates") in fields
     assert [path for path in fields if not has(sent, path)] == [("strictOverlap",)]  # only clients up to 0.5.0 send it
-
-
-def test_no_field_is_sent_to_a_server_that_would_ignore_it():
-    for path, revision in proto_fields("JobSpec"):
-        spec = {"isSet": True}
-        for name in reversed(path):
-            spec = {name: [spec] if name == "steps" else spec}
-        assert revision_needed(spec)[0] >= revision, path
 
 
 def test_a_retry_option_keeps_the_settings_that_it_does_not_name(make_app, proxy):

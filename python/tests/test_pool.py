@@ -164,16 +164,6 @@ def test_last_attempts_are_not_prefetched(app, proxy, work_behind_proxy, last):
     assert set(sizes[1:]) == {1}  # The first claim that got one could not know.
 
 
-def test_leases_are_renewed_at_a_server_without_worker_timeouts(app, proxy, work_behind_proxy, tmp_path):
-    proxy.reject_field("workerEnforcesTimeout")
-    work_behind_proxy(lease=3)
-    job = app.job("wait_for", {"name": "end"}, attempt_timeout=3600).enqueue()
-    eventually(lambda: len(proxy.bodies("Heartbeat")) >= 2)
-    assert ["workerEnforcesTimeout" in body["items"][0] for body in proxy.bodies("Heartbeat")[:2]] == [True, False]
-    (tmp_path / "end").touch()
-    job.result(HANG)
-
-
 def test_a_signal_for_every_process_stops_gracefully(app, start_pool, pids, log, tmp_path):
     worker = start_pool("2", "--grace=3600")
     finishing, hanging = app.enqueue_many(app.job("wait_for", {"name": name}) for name in ("end", "never"))

@@ -5,7 +5,7 @@ import subprocess
 import threading
 
 import pytest
-from support import HANG, eventually, outcomes_of
+from support import HANG, eventually
 
 import carillon
 from carillon._leases.lease import Lease
@@ -147,20 +147,6 @@ def test_unknown_tasks_and_arguments_wait_for_a_newer_worker(carillon_server, ca
     carillon_server.work(new)
     carillon_server.advance(60)
     assert [job.result(0) for job in jobs] == ["Dr Ada", "new"]
-
-
-def test_a_server_that_cannot_wait_gets_the_plain_failure(make_app, proxy, work, caplog):
-    app = make_app(proxy.address)
-    app.task(name="old")(lambda: None)
-    proxy.reject_field("waitForUpgrade")
-    work(app, wait_for_upgrade=3600)
-    job = app.job("old", {"added": 1}).enqueue()
-    with pytest.raises(carillon.JobFailed, match="'added'"):
-        job.result(HANG)
-    assert outcomes_of(app.client, job) == ["failed_final"]
-    with pytest.raises(carillon.JobFailed):
-        app.job("new", retry=carillon.Retry(max_attempts=2, first_delay=0.01)).enqueue().result(HANG)
-    assert "task new failed in attempt 2" in caplog.text
 
 
 def test_the_wait_is_logged_once_a_minute_for_a_bounded_number_of_tasks(caplog):

@@ -3,7 +3,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 
 import pytest
-from support import HANG, Reply, eventually
+from support import HANG, eventually
 
 import carillon
 
@@ -144,21 +144,7 @@ def test_mistakes_are_refused(app):
             mistake()
 
 
-def test_an_old_server_is_sent_neither_steps_nor_sequence_keys(make_app, proxy):
-    app, proxy.intercept = make_app(proxy.address), lambda call: Reply(200, {"apiRevision": 2})
-    for option, job in {"steps": app.workflow(app.step("a")), "sequence_key": app.job("a", sequence_key="k")}.items():
-        with pytest.raises(carillon.CarillonError, match=f"too old to support {option}"):
-            job.enqueue()
-
-
-def test_an_old_server_is_not_sent_at_most_once_jobs_or_steps(make_app, proxy):
-    app = make_app(proxy.address)
-    proxy.intercept = lambda call: Reply(200, {"apiRevision": 4}) if call.method == "GetClock" else call.forward()
-    for job in (app.job("a", at_most_once=True), app.workflow(app.step("a", at_most_once=True))):
-        with pytest.raises(carillon.CarillonError, match="too old to support at_most_once"):
-            job.enqueue()
-    app.workflow(app.step("a", at_most_once=False), at_most_once=False).enqueue()
-    assert "atMostOnce" not in str(proxy.bodies("CreateJob"))
+def test_at_most_once_must_be_a_bool(app):
     with pytest.raises(TypeError, match="at_most_once must be True or False"):
         app.job("a", at_most_once="no")
 

@@ -67,7 +67,7 @@ class NeedsUpgrade(NonRetryable):
 
 
 class ServerNeedsUpgrade(Exception):
-    """The server is too old for durable steps."""
+    """The cluster has to finish its upgrade before it can record a durable step."""
 
 
 _JOURNAL_ERRORS = {

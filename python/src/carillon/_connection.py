@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from ._failover import Failover
-from ._node import Abandoned, FailoverEpoch, Node, Response, TLSError, TooLarge, item_error, suggests_failover
+from ._node import Abandoned, FailoverEpoch, Node, Response, ServerTooOld, TLSError, TooLarge, item_error, suggests_failover
 from ._settings import Settings
 from ._wire import Message, parse_duration
 from .errors import CarillonError
@@ -21,8 +21,6 @@ log = logging.getLogger("carillon")
 
 TRY_TIMEOUT = 10.0
 """Limits one try, so that a frozen node costs a try and not the whole call."""
-TOO_OLD = "the server is too old to support"
-"""Begins the message of a call that no node would understand."""
 _LAST_TRY_MARGIN = 0.5
 _WARNING_INTERVAL = 60.0
 _MAX_IN_FLIGHT = 32
@@ -78,13 +76,12 @@ class Connection:
         *,
         idempotent: bool = True,
         timeout: float | None = None,
-        revision: tuple[int, str] = (1, ""),
         on_retry: Callable[[CarillonError, bool], None] | None = None,
     ) -> Message:
         """Calls a method, such as "JobService/GetJob", until it succeeds, may not be repeated or times out. Raises CarillonError.
 
-        revision is the API revision that the request needs, and the option that needs it. on_retry may change the request, or end the
-        call by raising an exception. Its second argument says whether another address has yet to be tried.
+        on_retry may change the request, or end the call by raising an exception. Its second argument says whether another address has
+        yet to be tried.
         """
         wait = parse_duration(request.get("wait", "0s"))
         deadline = time.monotonic() + (wait + self.timeout if timeout is None else timeout)
@@ -98,8 +95,9 @@ class Connection:
             async with contextlib.nullcontext() if wait else self._in_flight:
                 node = await self._failover.choose(long_poll=wait > 0, home=self._home if method in self._home_methods else "")
                 try:
+                    if not node.has_passed_check and not method.startswith("ClusterService/"):  # Operators need those in an upgrade.
+                        node = await self._route(node, min(TRY_TIMEOUT, deadline - time.monotonic()))
                     limit = min(wait + TRY_TIMEOUT, deadline - time.monotonic())
-                    node = await self._route(node, revision, limit)
                     return await self._try(node, method, request, limit, interruptions > 0)
                 except CarillonError as error:
                     failure = error
@@ -138,25 +136,20 @@ class Connection:
         if method in self._home_methods and (not name or self._failover.find_home(name)):
             self._home = name
 
-    async def _route(self, node: Node, revision: tuple[int, str], timeout: float) -> Node:
-        """Returns node or, if that is too old for a request, another. An old server could ignore an option and create a different job."""
-        needed, option = revision
-        if needed == 1:
-            return node
+    async def _route(self, node: Node, timeout: float) -> Node:
+        """Returns node or, if that is too old, another. A server before 0.6.0 could ignore an option and create a different job."""
         self._failover.watch(node)
         try:
-            have = await node.revision(needed, timeout)
+            if await node.is_new_enough(timeout):
+                return node
         except CarillonError as error:
             error.not_applied = True
             raise
         for other in self._failover.others(node):
-            if have < needed:
-                with contextlib.suppress(CarillonError):
-                    node, have = other, max(have, await other.revision(needed, min(timeout, 3)))
-        if have < needed:
-            why = f"{TOO_OLD} {option} (it has API revision {have}, and this needs {needed})"
-            raise CarillonError("failed_precondition", f"{why}; upgrade the server first", not_applied=True)
-        return node
+            with contextlib.suppress(CarillonError):
+                if await other.is_new_enough(min(timeout, 3)):
+                    return other
+        raise ServerTooOld("failed_precondition", "the server is older than 0.6.0, and must be upgraded first", not_applied=True)
 
     def _log_warnings(self, response: Response) -> None:
         for header in response.headers.get_list("Carillon-Warning"):

@@ -7,9 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from ._connection import TOO_OLD, Connection
-from ._creates import request_revision
-from ._wire import Duration, Message, duration, seconds
+from ._wire import Duration, seconds
 from .errors import CarillonError, JobNotFinished
 
 _CREATE_WAIT = 0.25
@@ -57,20 +55,3 @@ def create_wait_of(job: object) -> float | None:
         return None
     left = call.left()
     return _CREATE_WAIT if left is None else min(left, _CREATE_WAIT)
-
-
-async def create(connection: Connection, request: Message, wait: float | None) -> Message:
-    """Calls CreateJob. It leaves out the wait if no node supports it."""
-    ambiguous = False
-    if wait is not None:
-        try:
-            return await connection.call("JobService/CreateJob", {**request, "wait": duration("wait", wait)}, revision=(5, "wait"))
-        except CarillonError as error:
-            if not error.message.startswith(TOO_OLD):
-                raise
-            ambiguous = not error.not_applied  # An earlier try may have reached a newer node, with the same identity.
-    try:
-        return await connection.call("JobService/CreateJob", request, revision=request_revision(request))
-    except CarillonError as error:
-        error.not_applied = error.not_applied and not ambiguous
-        raise

@@ -14,7 +14,6 @@ from ._tracing import with_trace
 from ._wire import Message, batches, new_job_id, new_key, timestamp, unique_id_prefix
 from .errors import CarillonError
 from .execution import running
-from .options import revision_needed
 
 _MAX_BATCH_BYTES = 4 << 20
 _REFUSALS = {"invalid_argument", "already_exists", "failed_precondition", "resource_exhausted", "unauthenticated", "permission_denied"}
@@ -67,10 +66,6 @@ def _own_key_refusal(id: str) -> CarillonError:
     return CarillonError("failed_precondition", f"{problem}; to run it again later, raise carillon.Snooze", not_applied=True)
 
 
-def request_revision(request: Message) -> tuple[int, str]:
-    return (3, "create_before") if "createBefore" in request else revision_needed(request["job"])
-
-
 async def create_many(connection: Connection, requests: list[Message]) -> list[Message | CarillonError]:
     """Returns a receipt or an error for each request. The client's timeout applies to each batch, and an outage ends the work."""
     results: list[Message | CarillonError] = []
@@ -98,9 +93,8 @@ async def _create_batch(connection: Connection, requests: list[Message], failed:
         ambiguous = ambiguous or not error.not_applied
 
     async def send(items: list[Message]) -> Message:
-        revision = max(map(request_revision, items))
         timeout = deadline - time.monotonic()
-        return await connection.call("JobService/BatchCreateJobs", {"items": items}, timeout=timeout, revision=revision, on_retry=record)
+        return await connection.call("JobService/BatchCreateJobs", {"items": items}, timeout=timeout, on_retry=record)
 
     results: dict[int, Message | CarillonError] = {}
     pending, tries = list(range(len(requests))), 0

@@ -112,7 +112,7 @@ class Failover:
 
     def failed(self, node: Node, error: CarillonError) -> None:
         """Moves on. It skips nodes that were recently lost, or the election after a loss would send the client back to the lost node."""
-        node.forget_revision()
+        node.has_passed_check = False  # It may be restarting with another version.
         now = time.monotonic()
         if isinstance(error, Unreachable):
             self._avoid_until[node] = now + _AVOID

@@ -22,8 +22,10 @@ from .errors import CarillonError
 GET_CLOCK = "carillon.v1.ClusterService/GetClock"
 _HEALTH_CHECK = "grpc.health.v1.Health/Check"
 _PROBE_TIMEOUT = 1.0
-_REVISION_TRUST = 60.0
-"""For how many seconds a node's API revision is relied on, which bounds how long a rollback goes unnoticed."""
+_MIN_REVISION = 6
+"""The API revision of version 0.6.0. From then on, a server refuses the fields that it does not know."""
+_RECHECK_INTERVAL = 1.0
+"""After how many seconds a node that was too old is asked again."""
 
 _PROXY_CODES = {400: "invalid_argument", 401: "unauthenticated", 403: "permission_denied", 404: "unimplemented", 405: "unimplemented"}
 
@@ -46,6 +48,10 @@ class TLSError(Unreachable):
 
 class TooLarge(CarillonError):
     """A proxy refused the size of the request."""
+
+
+class ServerTooOld(CarillonError):
+    """No address has a server that the call may be sent to. It fails a single call, but a worker keeps trying until the upgrade."""
 
 
 class Health(enum.IntEnum):
@@ -115,9 +121,11 @@ class Node:
         self.requests: set[asyncio.Task[Response]] = set()
         """The requests that may be abandoned."""
         self.last_success = -math.inf
+        self.has_passed_check = False
+        """Whether the node is known to be new enough."""
         self._settings = settings
         self._epoch = epoch
-        self._revision, self._revision_time = 1, -math.inf
+        self._next_check = -math.inf
         self._tls = settings.tls_context() if url.startswith("https:") else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # The bare transport neither follows redirects, which would carry the token along, nor logs every request.
         self._transport = httpx.AsyncHTTPTransport(
@@ -200,17 +208,13 @@ class Node:
         """Examines the node before the client moves to it. It also calls the API, because a proxy may not pass health checks on."""
         return min(status.health for status in await asyncio.gather(self.check(), self.check(GET_CLOCK)))
 
-    async def revision(self, needed: int, timeout: float) -> int:
-        """Returns the node's API revision, which is fetched unless it is known to suffice."""
-        if self._revision < needed or time.monotonic() - self._revision_time > _REVISION_TRUST:
+    async def is_new_enough(self, timeout: float) -> bool:
+        """Reports whether the node has version 0.6.0 or later. Raises CarillonError."""
+        if not self.has_passed_check and time.monotonic() >= self._next_check:
             response = await self.post(GET_CLOCK, {}, timeout, may_abandon=True)
-            # Before servers reported a revision, it was equal to their level. The first sent neither.
-            self._revision = int(response.message.get("apiRevision") or response.headers.get("Carillon-Max-Level", 1))
-            self._revision_time = time.monotonic()
-        return self._revision
-
-    def forget_revision(self) -> None:
-        self._revision = 1
+            self.has_passed_check = response.message.get("apiRevision", 0) >= _MIN_REVISION
+            self._next_check = -math.inf if self.has_passed_check else time.monotonic() + _RECHECK_INTERVAL
+        return self.has_passed_check
 
 
 def suggests_failover(error: CarillonError) -> bool:

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from ._connection import Connection
 from ._wire import Message, new_key
 from .errors import CarillonError
-from .options import revision_needed
 
 log = logging.getLogger("carillon")
 
@@ -101,9 +100,8 @@ class ScheduleSync:
             await self._call("DeleteJob", {"id": job["id"], "expectedVersion": job["version"], "idempotencyKey": new_key()})
 
     async def _call(self, method: str, request: Message) -> Message:
-        revision = revision_needed(request.get("job", {}))
         try:
-            return await self._connection.call(f"JobService/{method}", {**request, "tenant": self._tenant}, revision=revision)
+            return await self._connection.call(f"JobService/{method}", {**request, "tenant": self._tenant})
         except CarillonError as error:
             raise CarillonError(
                 error.code, f"schedule {request.get('id', self._name)}: {error.message}", retry_after=error.retry_after

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from . import _background, _round_trip, _waiting
 from ._connection import Connection
-from ._create_wait import CreateWait, create, create_wait_of
+from ._create_wait import CreateWait, create_wait_of
 from ._creates import create_many, create_request, own_key_error, with_identity
 from ._journal_views import JournalEntry, Suspension
 from ._results import result_of, state_of
@@ -20,7 +20,7 @@ from ._schedule_sets import ScheduleSync
 from ._settings import ClientOptions, Settings
 from ._wire import Duration, Message, duration, new_key, seconds, to_base64
 from .errors import BatchError, CarillonError, JobFailed
-from .options import Recurrence, recurring_spec, revision_needed
+from .options import Recurrence, recurring_spec
 from .runs import WorkflowRun
 
 if TYPE_CHECKING:
@@ -73,9 +73,10 @@ class AsyncClient:
     async def enqueue(self, job: _Job[R]) -> JobHandle[R]:
         """Returns when the job is stored durably. If the outcome is unknown, the CarillonError has the job's id and idempotency key."""
         request = create_request(job.spec, job.idempotency_key, job.create_before)
-        wait = create_wait_of(job)
+        if (wait := create_wait_of(job)) is not None:
+            request["wait"] = duration("wait", wait)
         try:
-            receipt = await self._carillon_run(lambda connection: create(connection, request, wait))
+            receipt = await self._carillon_run(lambda connection: connection.call("JobService/CreateJob", request))
         except CarillonError as error:
             raise with_identity(error, request) from error.__cause__
         if refusal := own_key_error(receipt):
@@ -116,7 +117,7 @@ class AsyncClient:
         """Creates or updates the recurring job with this id. Repeating it changes nothing, so a program can call it at every start."""
         spec = recurring_spec(job.spec, recurrence)
         request = {"id": id, "job": spec, "idempotencyKey": new_key()}
-        await self._carillon_run(lambda connection: connection.call("JobService/PutJob", request, revision=revision_needed(spec)))
+        await self._carillon_run(lambda connection: connection.call("JobService/PutJob", request))
 
     async def sync_schedules(
         self, name: str, schedules: Mapping[str, tuple[_Job[Any], Recurrence]], *, version: int, tenant: str | None = None
@@ -331,14 +332,9 @@ class JobHandle(Generic[R_co]):
 
     async def requeue_async(self, *, forget: str | Sequence[str] = (), detach: bool = False) -> None:
         if execution := await self._execution():
-            fields: Message = {}
-            revision = (1, "")
-            if forget:
-                fields["forget"], revision = [forget] if isinstance(forget, str) else list(forget), (4, "forget")
-            if detach:
-                fields["detach"], revision = True, (6, "detach")
-            method, request = "ExecutionService/RequeueDeadLetters", {"executionIds": [execution["id"]], "requestId": new_key(), **fields}
-            response = await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
+            request: Message = {"executionIds": [execution["id"]], "requestId": new_key(), "detach": bool(detach)}
+            request["forget"] = [forget] if forget and isinstance(forget, str) else list(forget or ())
+            response = await self._client.call("ExecutionService/RequeueDeadLetters", request, idempotent=True)
             if int(response["task"].get("doneCount", 0)):
                 return
         raise CarillonError("failed_precondition", f"job {self.id} is not a dead letter")
@@ -353,12 +349,9 @@ class JobHandle(Generic[R_co]):
     async def cancel_async(self, *, skip_cleanup: bool = False) -> None:
         if not (execution := await self._execution()):  # A paused job has none.
             return await self._change("JobService/DeleteJob", {"idempotencyKey": new_key()})
-        method, forced = "ExecutionService/CancelExecution", {"id": execution["id"], "skipCleanup": True}
+        request = {"id": execution["id"], "skipCleanup": bool(skip_cleanup)}
         try:
-            if skip_cleanup:
-                await self._client._carillon_run(lambda connection: connection.call(method, forced, revision=(4, "skip_cleanup")))
-            else:
-                await self._client.call(method, {"id": execution["id"]}, idempotent=True)
+            await self._client.call("ExecutionService/CancelExecution", request, idempotent=True)
         except CarillonError as error:
             if error.code != "failed_precondition":
                 raise
@@ -367,8 +360,7 @@ class JobHandle(Generic[R_co]):
         return {"id": self.id, "tenant": self.tenant, **({"incarnation": str(self.incarnation)} if self.incarnation else {})}
 
     async def _change(self, method: str, fields: Message) -> None:
-        request, revision = {**self._identity(), **fields}, (6, "incarnation") if self.incarnation else (1, "")
-        await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
+        await self._client.call(method, {**self._identity(), **fields}, idempotent=True)
 
     async def _execution(self) -> Message:
         response = await self._client.call("ActivityService/WaitJob", {**self._identity(), "wait": "0s"}, idempotent=True)

@@ -187,7 +187,7 @@ def job_spec(kind: str | None, payload: bytes, options: Options) -> Message:
 
 
 def omit_false(given: dict[str, Any], name: str) -> None:
-    """Keeps an option that is False from requiring a server that knows it."""
+    """Checks that an option is a bool, and leaves it out if it is False."""
     value = given.pop(name, False)
     if not isinstance(value, bool):
         raise TypeError(f"{name} must be True or False, not {value!r}")
@@ -254,27 +254,3 @@ def _take_every(given: dict[str, Any]) -> Message:
     for name in given.keys() & _CRON_ONLY:
         raise ValueError(f"{name} applies only to cron, because an interval is elapsed time")
     return {"interval": duration("every", given.pop("every")), **_take(given, "start", "end", "max_runs", "anchor")}
-
-
-_REVISIONS = {
-    _camel_case(name): (revision, name)
-    for revision, names in (
-        (6, ("start_paused",)),
-        (5, ("cleanup_timeout", "at_most_once")),
-        (4, ("run_timeout",)),
-        (3, ("debounce_max_wait", "sequence_key", "sequence_on_failure", "steps", "supersede_retries", "strict_max_elapsed")),
-        (2, ("unique_key", "debounce_key", "attempt_timeout", "max_elapsed", "strict_overlap", "tag_id", "dialect")),
-    )
-    for name in names
-}
-
-
-def revision_needed(spec: Message) -> tuple[int, str]:
-    """Returns the lowest API revision that understands all of spec, and the option that needs it."""
-    fields = {*spec, *spec.get("retry", ()), *spec.get("schedule", {}).get("cron", ())}
-    needed = next((needed for field, needed in _REVISIONS.items() if field in fields), (1, ""))
-    if any(step.get("atMostOnce") for step in spec.get("steps", ()) if isinstance(step, dict)):
-        return max(needed, _REVISIONS["atMostOnce"])
-    if any(step.get("when") == "STEP_CONDITION_CLEANUP" for step in spec.get("steps", ()) if isinstance(step, dict)):
-        return max(needed, (4, 'when="cleanup"'))
-    return needed

@@ -126,17 +126,13 @@ class WorkflowRun:
     ) -> None:
         run_id = (await self._page({"pageSize": 1}))["run"]["id"]  # self.id may be that of a step.
         request: Message = {"executionIds": [run_id], "requestId": new_key()}
-        revision = (1, "")
         if use_current_definition:
-            request["useCurrentDefinition"], revision = True, (4, "use_current_definition")
+            request["useCurrentDefinition"] = True
         if repeat_steps:
             request["repeatSteps"] = [repeat_steps] if isinstance(repeat_steps, str) else list(repeat_steps)
-            revision = (4, "repeat_steps")
         if keep_steps:
             request["keepSteps"] = [keep_steps] if isinstance(keep_steps, str) else list(keep_steps)
-            revision = (6, "keep_steps")
-        method = "ExecutionService/RequeueDeadLetters"
-        response = await self._client._carillon_run(lambda connection: connection.call(method, request, revision=revision))
+        response = await self._client.call("ExecutionService/RequeueDeadLetters", request, idempotent=True)
         if not int(response["task"].get("doneCount", 0)):
             raise CarillonError("failed_precondition", f"run {run_id} is not a dead letter")
 
@@ -146,9 +142,7 @@ class WorkflowRun:
 
     async def cancel_async(self, *, skip_cleanup: bool = False) -> None:
         run_id = (await self._page({"pageSize": 1}))["run"]["id"]  # self.id may be that of a step.
-        request, revision = ({"skipCleanup": True}, (4, "skip_cleanup")) if skip_cleanup else ({}, (1, ""))
-        method = "ExecutionService/CancelExecution"
-        await self._client._carillon_run(lambda connection: connection.call(method, {"id": run_id, **request}, revision=revision))
+        await self._client.call("ExecutionService/CancelExecution", {"id": run_id, "skipCleanup": bool(skip_cleanup)}, idempotent=True)
 
     async def _executions(self, step: str | None, failed_only: bool, token: str) -> tuple[list[StepExecution], str | None]:
         page = await self._page({"step": step, "failedOnly": failed_only, "pageToken": token})

@@ -49,7 +49,6 @@ class Scheduler:
     def __init__(self, journal: Journal, store: Store, linger: Linger, *, received_order: int = 0, forces_replay: bool = False) -> None:
         self.journal = journal
         self.has_server = store.has_server
-        self._takes_hints = store.takes_hints
         self._session = Session(journal, store, self.wake)
         self._entries = self._session.entries
         self.names = Names(self._entries)
@@ -91,7 +90,7 @@ class Scheduler:
 
     def lost_children(self) -> list[int]:
         """Returns the positions of the unfinished children that the task has begun to wait for."""
-        entries = [self._entries.by_name[name] for name in self._awaited_children if self._takes_hints]
+        entries = [self._entries.by_name[name] for name in self._awaited_children]
         return sorted(entry["position"] for entry in entries if is_pending(entry))
 
     def withdraw(self, request: Request) -> None:

@@ -67,9 +67,7 @@ class Session:
 
         async def poll() -> None:
             began = time.monotonic()
-            known = {"knowsCancellation": self.entries.cancellation is not None}
-            if self._store.takes_hints:
-                known["watchesMustSuspend"] = not self.entries.must_suspend
+            known = {"knowsCancellation": self.entries.cancellation is not None, "watchesMustSuspend": not self.entries.must_suspend}
             entries, status = await self._store.poll(names, wait, known)
             self.entries.update(entries, status, names)
             self.unchecked.difference_update(names)

@@ -12,12 +12,12 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from .._connection import backoff, item_results, send_batch
+from .._node import ServerTooOld
 from .._wire import Message, batches, duration, parse_duration
 from ..errors import CarillonError
 
-_LEVEL = 5
-_HINT_LEVEL = 6
-"""Servers below it refuse the fields that version 0.6.0 has added."""
+_ERROR_COPY_LEVEL = 6
+"""The state machine level from which the server stores the copy of a caught error."""
 _MAX_BATCH_BYTES = 3 << 20
 _MAX_IN_FLIGHT = 4
 _STOP_INTERVAL = 3.0
@@ -29,7 +29,7 @@ class LeaseLost(Exception):
 
 
 class OldServer(Exception):
-    """The server cannot keep the order of outcomes."""
+    """The cluster has to finish its upgrade before it can record an entry."""
 
 
 class Store:
@@ -38,7 +38,7 @@ class Store:
     Its methods return the API's JournalEntry and JournalStatus.
     """
 
-    has_server = takes_hints = False
+    has_server = False
     lease_end = math.inf
     """Until when the lease is certain to last, by time.monotonic."""
 
@@ -114,7 +114,6 @@ class ServerStore(Store):
         self._batcher = batcher
         self._id, self._token = lease["executionId"], lease["leaseToken"]
         self._level, self._has_journal = lease.get("level", 0), lease.get("hasJournal")
-        self.takes_hints = self._level >= _HINT_LEVEL
         self._length = parse_duration(lease.get("leaseLength", "1s"))
         self._heartbeat = heartbeat
         self.lease_end = lease["confirmAfter"]
@@ -122,8 +121,6 @@ class ServerStore(Store):
         self._report_lost = report_lost
 
     async def load(self) -> tuple[list[Message], Message]:
-        if self._level < _LEVEL:
-            raise OldServer("durable steps need a server of version 0.5.0 or later; upgrade all of its nodes")
         entries, status, token = list[Message](), dict[str, Any](), ""
         while self._has_journal:
             page = await self._read("LoadJournal", {"pageToken": token or None, "understandsFailures": True})
@@ -134,10 +131,9 @@ class ServerStore(Store):
         return entries, status
 
     async def record(self, item: Message) -> tuple[Message, Message]:
-        if self.takes_hints:
-            item = {"recordsFailures": True, **item}
-        elif "details" in item.get("failure", ()):
-            raise OldServer(f"to catch the error of the durable step {item['name']!r}, upgrade all nodes to version 0.6.0 or later")
+        if "details" in item.get("failure", ()) and self._level < _ERROR_COPY_LEVEL:
+            raise OldServer(f"to catch the error of the durable step {item['name']!r}, finish the upgrade of all nodes to version 0.6.0")
+        item = {"recordsFailures": True, **item}
         result = await self._persist(lambda: self._batcher.record({"executionId": self._id, "leaseToken": self._token, **item}))
         if result.get("leaseLost"):
             raise self._lost()
@@ -193,7 +189,7 @@ async def _resend(send: Callable[[], Awaitable[Message]]) -> Message:
         try:
             return await send()
         except CarillonError as error:
-            if not error.retryable and error.retry_after is None:
+            if not error.retryable and error.retry_after is None and not isinstance(error, ServerTooOld):
                 raise
             tries += 1
             await asyncio.sleep(backoff(tries, error.retry_after))

@@ -9,7 +9,7 @@ import math
 import time
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, item_results
-from .._node import TLSError
+from .._node import ServerTooOld, TLSError
 from .._wire import Message, new_key, parse_duration
 from ..errors import CarillonError
 from .channel import Config
@@ -34,8 +34,8 @@ class Claims:
     def __init__(self, connection: Connection, config: Config, reporter: Reporter) -> None:
         self.linger = 0.0
         """How many seconds free slots should wait for the others, so that short tasks share one exchange."""
-        self.denial = ""
-        """The code with which the server has refused the worker's credentials, while it keeps doing so."""
+        self.problem: str | None = None
+        """Why the worker cannot claim, if an operator has to act."""
         self._connection = connection
         self._config = config
         self._reporter = reporter
@@ -85,7 +85,7 @@ class Claims:
         try:
             exchange = {"items": [completion.item for completion in batch], "claim": request}
             response = await self._connection.call("ExchangeService/Exchange", exchange, timeout=TRY_TIMEOUT, on_retry=give_up)
-        except CarillonError as error:  # A proxy or an older node may refuse the call itself.
+        except CarillonError as error:  # A proxy may refuse the call itself.
             self._exchanges_resume = time.monotonic() + (1 if error.retryable else 60)
         finally:
             if len(response.get("results", ())) == len(batch):
@@ -98,10 +98,11 @@ class Claims:
     async def _poll(self, request: Message, wait: str) -> Message:
         def failed(error: CarillonError, moves_on: bool = False) -> None:
             request["firstTry"] = False
-            self.denial = error.code if error.code in _DENIALS else ""
-            if self.denial:  # A long poll would hide that a new token has been accepted.
+            earlier, self.problem = self.problem, _problem_of(error)
+            if self.problem:  # A long poll would hide that it has been solved.
                 request["wait"] = "0s"
-            if not moves_on and time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL:
+            is_new = self.problem not in (None, earlier)
+            if is_new or (not moves_on and time.monotonic() - self._failure_logged >= _FAILURE_LOG_INTERVAL):
                 self._failure_logged = time.monotonic()
                 log.warning("claim failed, retrying until it is accepted: %s", error)
 
@@ -114,14 +115,21 @@ class Claims:
                 break
             except CarillonError as error:
                 may_get_new_token = error.code in _DENIALS and self._config.settings.token() is not None
-                if (error.code in _FINAL and not may_get_new_token) or (is_first and isinstance(error, TLSError)):
+                may_recover = may_get_new_token or isinstance(error, ServerTooOld)
+                if (error.code in _FINAL and not may_recover) or (is_first and isinstance(error, TLSError)):
                     self._unanswered = None
                     raise
                 failed(error)
                 tries += 1
                 await asyncio.sleep(backoff(tries, error.retry_after))
-        self.denial = ""
+        self.problem = None
         if self._failure_logged > -math.inf:
             self._failure_logged = -math.inf
             log.info("claims are succeeding again")
         return response
+
+
+def _problem_of(error: CarillonError) -> str | None:
+    if isinstance(error, ServerTooOld):
+        return error.message
+    return f"the server refuses the worker's credentials ({error.code})" if error.code in _DENIALS else None

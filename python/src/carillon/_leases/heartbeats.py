@@ -17,7 +17,6 @@ from .tasks import Tasks
 
 log = logging.getLogger("carillon.worker")
 
-_ENFORCES = "workerEnforcesTimeout"
 _TICK = 0.1
 _LOG_INTERVAL = 1.0
 _MAX_LOG_BYTES = 128 << 10
@@ -65,13 +64,11 @@ class Heartbeats:
 
     async def _renew(self, leases: list[Lease]) -> None:
         sent = time.monotonic()
-        items = [{**lease.reference, _ENFORCES: True} if lease.enforces_timeout else lease.reference for lease in leases]
+        items = [{**lease.reference, "workerEnforcesTimeout": lease.timeout < math.inf} for lease in leases]
         results = await self._send(items, min(lease.interval for lease in leases))
         error = None
         for lease, result in zip(leases, results, strict=True):
-            if isinstance(result, CarillonError) and result.code == "invalid_argument" and lease.enforces_timeout:
-                lease.enforces_timeout, lease.next_heartbeat = False, -math.inf  # An older server rejects the field.
-            elif isinstance(result, CarillonError):
+            if isinstance(result, CarillonError):
                 error = result
                 lease.next_heartbeat = min(lease.next_heartbeat, time.monotonic() + max(lease.interval / 10, 1))
             elif result.get("status") == "HEARTBEAT_STATUS_LOST":

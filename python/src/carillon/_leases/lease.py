@@ -22,8 +22,6 @@ TIMED_OUT = "attempt timed out"
 UNSTARTED: Message = {"released": {"unstarted": True}}
 """The outcome of a task that was never called."""
 
-_ORIGIN_LEVEL = 5
-"""The server stores the type and location of an error from this level on. Some servers below it reject them."""
 _MAX_ERROR_BYTES = 4096
 _MAX_LINE_BYTES = 4096
 _HEAD_BYTES = 16 << 10
@@ -93,7 +91,6 @@ class Lease:
         self.renewed = min(began, now)
         self.timeout = parse_duration(granted["attemptTimeout"]) if "attemptTimeout" in granted else math.inf
         self.attempt_deadline = now + self.timeout
-        self.enforces_timeout = self.timeout < math.inf
         # The server ends the lease at the timeout unless a heartbeat has arrived by then. Short tasks need none.
         self.next_heartbeat = self.renewed + min(self.interval, self.timeout / 4)
         self.confirm_after = self.renewed + min(self.length, self.timeout) / 2
@@ -102,9 +99,8 @@ class Lease:
         self.asks_for_restart = False
         """Whether the outcome lets a task that was called start again without having failed."""
         self.at_most_once: bool = granted.get("atMostOnce", False)
-        attempts_left = granted.get("maxAttempts", math.inf) - granted.get("attempt", 1) + granted.get("uncountedAttempts", 0)
-        self.is_last_chance: bool = granted.get("lastChance", False) or attempts_left <= 0
-        """Whether losing the lease would make the job a dead letter. Servers before 0.5.0 do not say."""
+        self.is_last_chance: bool = granted.get("lastChance", False)
+        """Whether losing the lease would make the job a dead letter."""
         self.awaited_results = 0
         """For how many results of other jobs the task is waiting."""
         self._timer: asyncio.TimerHandle | None = None
@@ -119,8 +115,8 @@ class Lease:
         """The API's Failed, once the task has failed or timed out, even if the job is released instead."""
         self._queue: str = granted.get("queue", "")
         self._attempt: int = granted.get("attempt", 1)
+        attempts_left = granted.get("maxAttempts", math.inf) - self._attempt + granted.get("uncountedAttempts", 0)
         self._is_last: bool = self.at_most_once or attempts_left <= 0
-        self._sends_origin = granted.get("level", 0) >= _ORIGIN_LEVEL
 
     def __str__(self) -> str:
         return f"task {self.kind} of job {self.job_id}"
@@ -150,7 +146,7 @@ class Lease:
         if failed is not None and self.reason == "shutdown" and not failed.get("nonRetryable"):
             outcome = {"released": {}}
         elif failed is not None:
-            outcome = {"failed": dict(failed) if self._sends_origin else without_origin(failed)}
+            outcome = {"failed": failed}
         self.is_reported, self.asks_for_restart = True, "snoozed" in outcome or outcome.get("released") == {}
         lines = self.log.unsent()
         self.log = Log()
@@ -177,10 +173,6 @@ class Lease:
 
 def failure(text: str, origin: Message) -> Message:
     return {"failed": {"error": _error_text(text), **origin}}
-
-
-def without_origin(failed: Message) -> Message:
-    return {name: value for name, value in failed.items() if name not in ORIGIN_FIELDS}
 
 
 def _error_text(text: str) -> str:

@@ -155,8 +155,8 @@ class _Manager:
             return f"the worker is ending after an error ({type(self._error).__name__}); see its log"
         if self._stops:
             return None
-        if self._claims.denial:
-            return f"the server refuses the worker's credentials ({self._claims.denial})"
+        if self._claims.problem:
+            return self._claims.problem
         if self._runner.cannot_start():
             return "the task processes cannot start; see the worker's log"
         if len(self._stuck.leases) >= self._config.concurrency:

@@ -9,11 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from .._connection import TRY_TIMEOUT, Connection, backoff, send_batch
-from .._node import TooLarge
-from .._sources import ORIGIN_FIELDS
+from .._node import ServerTooOld, TooLarge
 from .._wire import Message, batches, brief_result, to_base64
 from ..errors import CarillonError
-from .lease import TIMED_OUT, Lease, failure, without_origin
+from .lease import TIMED_OUT, Lease, failure
 from .tasks import Tasks
 
 log = logging.getLogger("carillon.worker")
@@ -115,12 +114,7 @@ class Reporter:
 def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
     """Reports whether to try again. An outcome that is rejected as invalid becomes a failure, so that the execution is not left leased."""
     lease, item = completion.lease, completion.item
-    if error.code == "invalid_argument" and any(name in error.message and name in item.get("failed", ()) for name in ORIGIN_FIELDS):
-        item["failed"] = without_origin(item["failed"])
-    elif error.code == "invalid_argument" and not isinstance(error, TooLarge) and "waitForUpgrade" in item.get("failed", ()):
-        log.warning("%s fails after all, because the server is too old to let it wait", lease)
-        del item["failed"]["waitForUpgrade"]
-    elif error.code == "invalid_argument" and "logs" in item:
+    if error.code == "invalid_argument" and "logs" in item:
         log.warning("the outcome of %s was rejected, sending it without its log lines: %s", lease.id, error)
         del item["logs"]
     elif isinstance(error, TooLarge) and "succeeded" in item and not completion.is_shortened:  # The work is done, and must not run again.
@@ -130,6 +124,8 @@ def _prepare_retry(completion: Completion, error: CarillonError) -> bool:
     elif error.code == "invalid_argument" and not completion.is_replaced:
         log.warning("the outcome of %s was rejected, reporting the attempt as failed instead: %s", lease.id, error)
         completion.item, completion.is_replaced = {**lease.reference, **failure(f"outcome refused: {error}", {})}, True
+    elif isinstance(error, ServerTooOld):
+        completion.tries = max(completion.tries, 5)
     elif error.code in ("unauthenticated", "permission_denied") and error.not_applied:  # The denial of a single item is final.
         if completion.tries == 0:
             log.warning("the outcome of %s was denied, retrying until the credentials are accepted: %s", lease.id, error)

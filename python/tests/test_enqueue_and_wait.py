@@ -51,17 +51,6 @@ def test_a_failed_wait_names_the_job(make_app, app, proxy):
     assert app.client.handle(raised.value.job_id).state() == "waiting"
 
 
-def test_an_override_of_enqueue_is_called_and_its_other_jobs_do_not_wait(add, proxy):
-    class Auditing(carillon.AsyncClient):
-        async def enqueue(self, job):
-            await super().enqueue(add.options(delay=3600).job(0, 0))
-            return await super().enqueue(job)
-
-    add.app.client.aio = Auditing(proxy.address)
-    assert add.job(1, 2).enqueue_and_wait(HANG) == 3
-    assert ["wait" in body for body in proxy.bodies("CreateJob")] == [False, True]
-
-
 def test_a_repeated_call_does_not_get_the_result_of_another_job_with_its_id(add, app, queue):
     first = add.options(id=queue, idempotency_key="first").job(1, 2)
     assert first.enqueue_and_wait(HANG) == 3

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import inspect
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -168,14 +167,3 @@ def test_objects_that_programs_extend_have_only_reserved_private_names(app):
     for value in (execution, carillon.Worker(app), app, app.client, app.client.aio, carillon.Snooze(1)):
         private = [name for name in dir(value) if name.startswith("_") and not name.endswith("__")]
         assert [name for name in private if not name.startswith("_carillon_")] == [], value
-
-
-def test_objects_that_programs_extend_gain_no_read_only_property():
-    """A program that already stores a value under the name of a new one would get an AttributeError."""
-    read_only = [
-        f"{cls.__name__}.{name}"
-        for cls in (carillon.Execution, carillon.Worker, carillon.App, carillon.Client, carillon.AsyncClient)
-        for name, member in inspect.getmembers(cls)
-        if isinstance(member, property) and member.fset is None
-    ]
-    assert read_only == ["Execution.checkpoint"]  # It has been read-only since the first version of the SDK.

@@ -149,6 +149,20 @@ def test_unknown_tasks_and_arguments_wait_for_a_newer_worker(carillon_server, ca
     assert [job.result(0) for job in jobs] == ["Dr Ada", "new"]
 
 
+def test_a_job_that_waits_for_a_newer_worker_is_logged_as_failed_in_a_later_attempt(make_app, proxy, work, caplog):
+    def second_attempt(call):
+        reply = call.forward()
+        for granted in reply.body.get("leases", []):
+            granted["attempt"] = 2
+        return reply
+
+    app, proxy.intercept = make_app(proxy.address), second_attempt
+    app.task(name="old")(lambda: None)
+    work(app, wait_for_upgrade=3600)
+    app.job("new").enqueue()
+    eventually(lambda: "task new failed in attempt 2" in caplog.text)
+
+
 def test_the_wait_is_logged_once_a_minute_for_a_bounded_number_of_tasks(caplog):
     warning = UpgradeWarning()
     for now, total in [(0, 1000), (59, 1000), (60, 2000)]:

@@ -16,6 +16,7 @@ from . import outbox
 from ._durable.calls import Child, Signal
 from ._durable.journal import Suspended
 from ._journal_views import JournalEntry, Suspension
+from ._outcomes import Interrupted, NonRetryable, RetryAfter, Snooze
 from .app import App, Job, Task
 from .client import AsyncClient, Client, JobHandle
 from .errors import (
@@ -29,7 +30,7 @@ from .errors import (
     StepFailed,
     WorkerStuck,
 )
-from .execution import Execution, Interrupted, NonRetryable, RetryAfter, Snooze, StepRunner, current
+from .execution import Execution, StepRunner, current
 from .options import Options, Recurrence, Retry
 from .outbox import once, once_async
 from .runs import StepExecution, StepItem, StepStatus, WorkflowRun

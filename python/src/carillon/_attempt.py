@@ -42,10 +42,11 @@ from ._durable.linger import Linger
 from ._durable.policy import raise_in_thread
 from ._durable.scheduler import Scheduler
 from ._durable.store import Batcher, ServerStore
+from ._outcomes import Interrupted, NonRetryable, RetryAfter, Snooze
 from ._wire import HANDLER_HEADER, MAX_RESULT, Message, duration, parse_duration, to_base64, truncate_result, unavailable_result
 from .app import App
 from .errors import Cancelled, StepFailed
-from .execution import Execution, Interrupted, NonRetryable, Reason, RetryAfter, Snooze, running
+from .execution import Execution, Reason, running
 
 log = logging.getLogger("carillon.worker")
 

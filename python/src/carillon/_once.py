@@ -12,8 +12,9 @@ from . import _hints, _round_trip, _values
 from ._databases import step_writes
 from ._databases.base import AsyncAdapter
 from ._durable.calls import FunctionCall, enclosing_run
+from ._outcomes import NonRetryable
 from ._wire import MAX_RESULT, Duration, seconds
-from .execution import Execution, NonRetryable, running
+from .execution import Execution, running
 
 _ROLLED_BACK = "the transaction of once was rolled back while the function was running"
 _MAX_KEY_BYTES = 512 - len("key/")

@@ -6,20 +6,20 @@ import asyncio
 import math
 import os
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from . import _background, _round_trip, _waiting
 from ._connection import Connection
-from ._create_wait import CreateWait, create_wait_of
 from ._creates import create_many, create_request, own_key_error, with_identity
 from ._journal_views import JournalEntry, Suspension
 from ._results import result_of, state_of
 from ._schedule_sets import ScheduleSync
 from ._settings import ClientOptions, Settings
 from ._wire import Duration, Message, duration, new_key, seconds, to_base64
-from .errors import BatchError, CarillonError, JobFailed
+from .errors import BatchError, CarillonError, JobFailed, JobNotFinished
 from .options import Recurrence, recurring_spec
 from .runs import WorkflowRun
 
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
+_CREATE_WAIT = 0.25
+"""The seconds that a create waits. It is short because until it returns, the caller does not have the job's id."""
 _RESULT_POLL = 30.0
 """The seconds that one request waits for a result, which is below the idle timeout of common proxies."""
 
@@ -47,6 +49,18 @@ class _Job(Protocol[R_co]):
 
     def enqueue(self) -> JobHandle[R_co]:
         """Clients do not call this. Type checkers infer the type of the result from it."""
+
+
+@contextmanager
+def _naming_job(job_id: str) -> Iterator[None]:
+    """Adds a job's id to the errors of the wait for its result."""
+    try:
+        yield
+    except TimeoutError:
+        raise JobNotFinished(job_id) from None
+    except CarillonError as error:
+        error.job_id, error.not_applied = job_id, False
+        raise
 
 
 class AsyncClient:
@@ -72,9 +86,10 @@ class AsyncClient:
 
     async def enqueue(self, job: _Job[R]) -> JobHandle[R]:
         """Returns when the job is stored durably. If the outcome is unknown, the CarillonError has the job's id and idempotency key."""
-        request = create_request(job.spec, job.idempotency_key, job.create_before)
-        if (wait := create_wait_of(job)) is not None:
-            request["wait"] = duration("wait", wait)
+        return await self._carillon_create(job, {})
+
+    async def _carillon_create(self, job: _Job[R], fields: Message) -> JobHandle[R]:
+        request = {**create_request(job.spec, job.idempotency_key, job.create_before), **fields}
         try:
             receipt = await self._carillon_run(lambda connection: connection.call("JobService/CreateJob", request))
         except CarillonError as error:
@@ -88,11 +103,15 @@ class AsyncClient:
 
         If the job was created but the wait fails, the JobNotFinished or CarillonError has its job_id, from which handle can continue.
         """
-        call = CreateWait(job, timeout)
-        with call.enqueueing():
-            handle = await self.enqueue(job)
-        with call.waiting(handle.id):
-            return await handle.result_async(call.left())
+        handle, left = await self._carillon_create_and_wait(job, timeout)
+        with _naming_job(handle.id):
+            return await handle.result_async(left)
+
+    async def _carillon_create_and_wait(self, job: _Job[R], timeout: Duration | None) -> tuple[JobHandle[R], float | None]:
+        """Creates a job and waits briefly for its end. It also returns what is left of the timeout."""
+        limit, began = math.inf if timeout is None else max(0, seconds("timeout", timeout)), time.monotonic()
+        handle = await self._carillon_create(job, {"wait": duration("wait", min(limit, _CREATE_WAIT))})
+        return handle, None if timeout is None else max(0, began + limit - time.monotonic())
 
     async def enqueue_many(self, jobs: Iterable[_Job[R]]) -> list[JobHandle[R]]:
         """Enqueues any number of jobs in batches. If some fail, it raises BatchError, which has the outcome of each.
@@ -203,11 +222,9 @@ class Client:
         return _background.run(self.aio.enqueue(job))
 
     def enqueue_and_wait(self, job: _Job[R], timeout: Duration | None = None) -> R:
-        call = CreateWait(job, timeout)
-        with call.enqueueing():
-            handle = self.enqueue(job)
-        with call.waiting(handle.id):
-            return handle.result(call.left())
+        handle, left = _background.run(self.aio._carillon_create_and_wait(job, timeout))
+        with _naming_job(handle.id):
+            return handle.result(left)
 
     def enqueue_many(self, jobs: Iterable[_Job[R]]) -> list[JobHandle[R]]:
         return _background.run(self.aio.enqueue_many(list(jobs)))  # A generator must run in its caller's thread.

@@ -22,10 +22,7 @@ from ._durable.policy import Policy
 from ._durable.scheduler import Scheduler
 from ._durable.store import Store
 from ._granted import step_name, task_name
-from ._outcomes import Interrupted as Interrupted
-from ._outcomes import NonRetryable as NonRetryable
-from ._outcomes import RetryAfter as RetryAfter
-from ._outcomes import Snooze as Snooze
+from ._outcomes import Interrupted
 from ._wire import ITEM_HEADER, Duration, Message, parse_timestamp, to_base64
 from .errors import JobFailed
 from .runs import StepItem

@@ -18,10 +18,10 @@ from ._databases.base import Adapter, AsyncAdapter
 from ._databases.bridge import run_inline
 from ._limits import check_job
 from ._once import Once, is_key, prune
+from ._outcomes import NonRetryable
 from ._tracing import with_trace
 from ._wire import Duration
 from .app import Job
-from .execution import NonRetryable
 
 __all__ = ["Adapter", "AsyncAdapter", "Connection", "enqueue", "enqueue_async", "once", "once_async", "prune_once", "prune_once_async"]
 

@@ -28,10 +28,11 @@ from django.utils.json import normalize_json
 from .._attempt import NeedsUpgrade, active
 from .._durable.journal import Suspended
 from .._middleware import Manager
+from .._outcomes import NonRetryable, Snooze
 from .._values import UnknownArgument
 from .._wire import Message
 from ..app import App
-from ..execution import Execution, NonRetryable, Snooze, current
+from ..execution import Execution, current
 from ._backend import TaskBackend, backend_named
 from ._jobs import POSITIONAL, check_arguments
 from ._registry import discover

@@ -99,8 +99,8 @@ async function keepBusy(t: TestContext, address: string, condition: () => boolea
 
 for (const [name, runtime] of Object.entries({
   "Node.js": [process.execPath],
-  Bun: [resolve("../bin/.bun/node_modules/.bin/bun"), "--no-install"],
-  Deno: [resolve("../bin/.runtimes/bin/deno"), "run", "--allow-all", "--cached-only"],
+  Bun: [resolve("../bin/.runtimes/node_modules/.bin/bun"), "--no-install"],
+  Deno: [resolve("../bin/.runtimes/node_modules/.bin/deno"), "run", "--allow-all", "--cached-only"],
 })) {
   const skip = !existsSync(runtime[0]!) && "the runtime is missing; run .ci/install-tools";
 

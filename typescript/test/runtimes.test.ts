@@ -1,7 +1,10 @@
 // Workers on Bun, on Deno and on Node.js with flags. `.ci/install-tools` installs Bun and Deno.
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { resolve } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
@@ -10,9 +13,9 @@ import { expectProbe, probeOf } from "./probe.js";
 import { Queue, type ProgramOptions } from "./queue.js";
 import { startVirtualServer } from "./server.js";
 
-const directory = resolve("../bin/.runtimes/bin");
+const directory = resolve("../bin/.runtimes/node_modules/.bin");
 const server = await startVirtualServer();
-const [node, deno, bun] = [process.execPath, `${directory}/deno`, resolve("../bin/.bun/node_modules/.bin/bun")];
+const [node, deno, bun] = [process.execPath, `${directory}/deno`, `${directory}/bun`];
 const skip = ![deno, bun].every(existsSync) && "the runtimes are missing; run .ci/install-tools";
 const offline = { DENO_NO_UPDATE_CHECK: "1", DO_NOT_TRACK: "1" };
 
@@ -74,6 +77,18 @@ for (const [name, runtime] of Object.entries(runtimes)) {
       assert.deepEqual(await worker.ended, [0, null]);
     });
   }
+
+  test(`with ${name}, a worker follows HTTP_PROXY`, { skip }, async (t) => {
+    const proxy = createServer();
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
+    t.after(() => proxy.close().closeAllConnections());
+    // Unlike 127.0.0.1, this name of the server is not exempt from proxies.
+    const address = server.address.replace("127.0.0.1", "0.0.0.0");
+    const env = { HTTP_PROXY: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, NO_PROXY: "other.test" };
+    spawn(new Queue(t, server), runtime, { address }, env);
+    const [{ url }] = (await once(proxy, "request", { signal: AbortSignal.timeout(120_000) })) as [{ url: string }];
+    assert.equal(url, `http://${address}/carillon.v1.ClusterService/GetClock`);
+  });
 
   test(`with ${name}, a blocked process dies with its worker`, { skip }, async (t) => {
     const q = new Queue(t, server);

@@ -44,7 +44,9 @@ function inheritedFlags(): string[] {
 export const spawnProcess: Spawn = (onMessage, onExit) => {
   // A process group of its own lets the handler's subprocesses be killed with it.
   const detached = process.platform !== "win32";
-  const child = spawn(process.execPath, [...runtimeFlags, ...inheritedFlags(), "--eval", processBootstrap], {
+  // Deno's imitation of --eval cannot import modules.
+  const flags = process.versions.deno ? ["eval"] : [...runtimeFlags, ...inheritedFlags(), "--eval"];
+  const child = spawn(process.execPath, [...flags, processBootstrap], {
     detached,
     stdio: ["ignore", "inherit", "inherit", "ipc"],
     serialization: "advanced",

@@ -1,12 +1,14 @@
 /** The choice between HTTP/2 and HTTP/1.1, for Node.js. */
-import type { Agent } from "node:http";
+import { Agent } from "node:http";
+import { Agent as HttpsAgent } from "node:https";
 import * as net from "node:net";
 import * as tls from "node:tls";
-import type { Transport } from "@connectrpc/connect";
+import { ConnectError, type Transport } from "@connectrpc/connect";
+import { codeFromHttpStatus } from "@connectrpc/connect/protocol-connect";
 import type { Http2SessionManager } from "@connectrpc/connect-node";
 import { CarillonError, Code, isIsolated } from "./errors.js";
-import { newAgent } from "./proxy-agent.js";
 import { hostAndPort } from "./proxy.js";
+import { proxySafeWaitMs } from "./time.js";
 
 /** How long a server has to show which version it speaks. */
 const diagnosisMs = 3000;
@@ -40,7 +42,8 @@ export class NegotiatingTransport implements Transport {
   constructor(config: Config) {
     const { proxy } = config;
     this.#config = config;
-    this.#agent = newAgent(config.url, proxy);
+    const options = { keepAlive: true, timeout: proxySafeWaitMs, proxyEnv: { HTTP_PROXY: proxy, HTTPS_PROXY: proxy } };
+    this.#agent = config.url.protocol === "https:" ? new HttpsAgent(options) : new Agent(options);
     this.#http1 = config.makeHttp1({ agent: this.#agent, secureContext: config.secureContext });
     this.#current = proxy ? this.#http1 : config.http2;
   }
@@ -64,7 +67,7 @@ export class NegotiatingTransport implements Transport {
       // A broken connection to a known node is an ordinary failure. The next one is diagnosed, in case a proxy took the node's place.
       this.#proven = answered;
       if (!broke || wasProven || transport === this.#http1 || !(await rejectsHttp2(this.#config, leftMs(), signal))) {
-        throw thrown;
+        throw tunnelRefusal(thrown) ?? thrown;
       }
     } finally {
       this.#callEnded();
@@ -98,6 +101,16 @@ export class NegotiatingTransport implements Transport {
     const { session } = this.#config;
     setImmediate(() => session.state() === "idle" && session.abort());
   }
+}
+
+/** Converts a proxy's refusal of a tunnel to the error for its status, which decides whether the call is retried. */
+function tunnelRefusal(thrown: unknown): ConnectError | undefined {
+  const { code, statusCode } = (ConnectError.from(thrown).cause ?? {}) as { code?: string; statusCode?: number };
+  if (code !== "ERR_PROXY_TUNNEL" || !statusCode) {
+    return undefined;
+  }
+  // An error with a header counts as a response, and not as a broken connection.
+  return new ConnectError(`HTTP ${statusCode}`, codeFromHttpStatus(statusCode), { Connection: "close" });
 }
 
 /** Reports whether the server certainly does not speak HTTP/2. It sends no request. */

@@ -1,4 +1,7 @@
-/** Forward proxies, for Node.js. The variables mean the same as for the Go client and the CLI. */
+/**
+ * Chooses the forward proxy for an address, to which the agents of Node.js then connect. The variables mean the same as for the Go client
+ * and the CLI. The agents' own reading of NO_PROXY lacks loopback addresses, CIDR ranges, and domains without a leading dot.
+ */
 import { BlockList, isIP } from "node:net";
 import { isLoopback } from "./auth.js";
 
@@ -20,7 +23,10 @@ export function proxyFor(url: URL): string | undefined {
   if (!/^https?:/i.test(proxy) || !URL.canParse(proxy)) {
     throw new TypeError(`${name} is not an http or https URL; correct it, or add ${url.hostname} to NO_PROXY`);
   }
-  return proxy;
+  if (/^2\.[0-8]\./.test(process.versions.deno ?? "")) {
+    throw new TypeError(`Deno before 2.9 would ignore ${name}; upgrade it, or add ${url.hostname} to NO_PROXY`);
+  }
+  return new URL(proxy).href; // An agent ignores a proxy whose scheme is not in lower case.
 }
 
 /** Reports whether an entry of NO_PROXY covers a URL. An entry is `*`, a CIDR range, or an address or domain with an optional port. */

@@ -120,6 +120,35 @@ test("a proxy's refusal of a tunnel fails the call with its status", async (t) =
   await assert.rejects(node.connect(`https://${remote}`).cluster.getClock({}), /HTTP 407/);
 });
 
+test("a proxy gets its credentials, and a tunnel that is unavailable is tried again", async (t) => {
+  const credentials: unknown[] = [];
+  const proxy = createServer().on("connect", ({ headers }, socket) => {
+    if (credentials.push(headers["proxy-authorization"]) === 1) {
+      socket.end("HTTP/1.1 503 Busy\r\n\r\n");
+      return;
+    }
+    socket.write("HTTP/1.1 200 OK\r\n\r\n");
+    pipeline(socket, connect(tlsPort, "127.0.0.1"), socket, () => {});
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const { env } = process;
+  t.after(() => ((process.env = env), proxy.close()));
+  process.env = { HTTPS_PROXY: `HTTP://ada:p%40ss@127.0.0.1:${(proxy.address() as AddressInfo).port}` };
+  const carillon = node.connect(`https://${remote}:${tlsPort}`, { tls });
+  await carillon.cluster.getClock({}).finally(() => carillon.close());
+  assert.deepEqual(credentials, Array(2).fill(`Basic ${btoa("ada:p@ss")}`));
+});
+
+test("a version of Deno that would bypass the proxy is refused", (t) => {
+  const { env } = process;
+  t.after(() => ((process.env = env), delete process.versions.deno));
+  process.env = { HTTP_PROXY: "127.0.0.1:1" };
+  process.versions.deno = "2.8.0";
+  assert.throws(() => proxyFor(new URL(`http://${remote}`)), /Deno before 2.9 would ignore HTTP_PROXY/);
+  process.versions.deno = "2.10.0";
+  assert.equal(proxyFor(new URL(`http://${remote}`)), "http://127.0.0.1:1/");
+});
+
 test("NO_PROXY matches any spelling of an IPv6 address", (t) => {
   const { env } = process;
   t.after(() => (process.env = env));
@@ -141,5 +170,5 @@ test("the client reconnects when a load balancer picked an isolated node", async
   await once(balancer.listen(0, "127.0.0.1"), "listening");
   const carillon = node.connect(`127.0.0.1:${(balancer.address() as AddressInfo).port}`);
   t.after(() => (carillon.close(), balancer.close()));
-  await carillon.jobs.listJobs({});
+  await carillon.cluster.getCluster({});
 });

@@ -25,14 +25,14 @@ jobs:
       options: --init
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # upgrade-test builds the last release from the history
       - uses: ./.github/actions/setup
       - run: ${{ matrix.command }}
       - name: Keep the input that made a fuzz test fail
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: fuzz-inputs-${{ strategy.job-index }}
           path: "**/testdata/fuzz"

@@ -6,12 +6,12 @@ runs:
     - name: Let git read the checkout, which belongs to another user
       shell: bash
       run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
     # A cache cannot be updated, so each commit saves its own and starts from the newest.
-    - uses: actions/cache@v4
+    - uses: actions/cache@v6
       with:
         path: |
           /go/pkg/mod

@@ -240,7 +240,7 @@ export class Beats {
 function whoseTurn(executions: ExecutionDelivery[]): Set<ExecutionDelivery> {
   const carried = new Set<ExecutionDelivery>();
   let room = maxBeatProgress;
-  for (const e of [...executions].sort((a, b) => a.lastCarried - b.lastCarried)) {
+  for (const e of executions.toSorted((a, b) => a.lastCarried - b.lastCarried)) {
     if (e.news !== undefined && !e.carrying && e.news.length <= room) {
       carried.add(e);
       room -= e.news.length;

@@ -27,10 +27,9 @@ import { TenantService } from "./gen/carillon/v1/tenant_service_pb.js";
 import { UndeleteService } from "./gen/carillon/v1/undelete_service_pb.js";
 import { WorkerService } from "./gen/carillon/v1/worker_service_pb.js";
 import { encodePlainJson } from "./json.js";
-import { openPlatformKey, serveHealthKey, servicesKey } from "./keys.js";
+import { openPlatformKey, serveHealthKey } from "./keys.js";
 import type { BlockingLimits, Logger, Platform, ProbedWorker } from "./platform.js";
 import { RetryingTransport } from "./retry.js";
-import { revealSubclassMembers } from "./subclass.js";
 import { waitForJob, type WaitOptions } from "./wait.js";
 import { warningLogger, type WarningHandler } from "./warnings.js";
 
@@ -80,8 +79,6 @@ export class Carillon {
   declare readonly [openPlatformKey]?: (limits: BlockingLimits, logger: Logger) => Promise<Platform>;
   /** @internal Is set by `connect` of `/node`. */
   declare readonly [serveHealthKey]?: (address: string, worker: ProbedWorker) => Promise<() => Promise<void>>;
-  /** @internal See serviceOf. */
-  declare readonly [servicesKey]?: Pick<Carillon, LaterService>;
   readonly #close: () => void;
 
   /** Takes a transport per node, and what closes them. See `connect` of `/node` and `/web`. */
@@ -115,9 +112,6 @@ export class Carillon {
       transport.drop();
       close();
     };
-    const { exchanges, steps, journals } = this;
-    Object.defineProperty(this, servicesKey, { value: { exchanges, steps, journals }, configurable: true });
-    revealSubclassMembers(this);
   }
 
   /**
@@ -139,7 +133,7 @@ export class Carillon {
     options: Omit<WaitOptions, "payloadFormat"> = {},
   ): Promise<SignalJobResponse> {
     const request = { id, name, payload: encodeSignal(payload), tenant: options.tenant, incarnation: options.incarnation };
-    return serviceOf(this, "journals").signalJob(request, { signal: options.signal });
+    return this.journals.signalJob(request, { signal: options.signal });
   }
 
   /** Is like {@link signalJob}, for an execution of a recurring job or a workflow's step. */
@@ -149,24 +143,13 @@ export class Carillon {
     payload?: unknown,
     options: Pick<WaitOptions, "signal"> = {},
   ): Promise<SignalExecutionResponse> {
-    return serviceOf(this, "journals").signalExecution({ id, name, payload: encodeSignal(payload) }, options);
+    return this.journals.signalExecution({ id, name, payload: encodeSignal(payload) }, options);
   }
 
   /** Drops connections, and calls that are under way. */
   close(): void {
     this.#close();
   }
-}
-
-/** The services that the library calls, and that an earlier release did not have. A program may use their names for something else. */
-type LaterService = "exchanges" | "steps" | "journals";
-
-/** @internal Returns a client's service, which a program may have wrapped, or the original if the property holds something unrelated. */
-export function serviceOf<Name extends LaterService>(carillon: Carillon, name: Name): Carillon[Name] {
-  const current = carillon[name];
-  const original = (carillon[servicesKey]?.[name] ?? current) as Carillon[Name];
-  const hasMethod = (method: string) => typeof Reflect.get(Object(current) as object, method) === "function";
-  return current === original || Object.keys(original).some(hasMethod) ? current : original;
 }
 
 function encodeSignal(payload: unknown): Uint8Array {

@@ -1,5 +1,5 @@
 import type { ContextValues } from "@connectrpc/connect";
-import { serviceOf, type Carillon } from "./client.js";
+import type { Carillon } from "./client.js";
 import { CarillonError, mayRepeat } from "./errors.js";
 import type { ExecutionState } from "./gen/carillon/v1/execution_pb.js";
 import type { ClaimResponse, CompleteItem, CompleteResult } from "./gen/carillon/v1/worker_service_pb.js";
@@ -104,7 +104,7 @@ export class Exchanger {
     });
     try {
       const request = { items: batch.map(({ item }) => item), claim };
-      const response = await serviceOf(this.#carillon, "exchanges").exchange(request, { signal, timeoutMs: tryMs, contextValues });
+      const response = await this.#carillon.exchanges.exchange(request, { signal, timeoutMs: tryMs, contextValues });
       this.#roundTripMs = performance.now() - began;
       settleAll(batch.splice(0, response.results.length), response.results);
       return response.claim;

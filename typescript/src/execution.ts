@@ -5,15 +5,14 @@ import { brand } from "./brand.js";
 import { Delivery } from "./delivery.js";
 import type { Journal } from "./durable/journal.js";
 import type { Child, OutcomeOf, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
+import type { JobOptions } from "./fields.js";
 import { ExecutionKind, ExecutionState } from "./gen/carillon/v1/execution_pb.js";
-import type { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
+import type { JobSpec, JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
 import type { Lease } from "./gen/carillon/v1/worker_service_pb.js";
 import { decodeExactJson } from "./json.js";
 import { decodeResultKey, deliveryKey } from "./keys.js";
-import type { JobOptions, Kind } from "./kind.js";
 import { AttemptLog } from "./logs.js";
 import { resultOf } from "./result.js";
-import { revealSubclassMembers } from "./subclass.js";
 
 /** What setProgress takes at most, in bytes. */
 const maxProgress = 16 << 10;
@@ -43,6 +42,15 @@ function parseItem<T>(bytes: Uint8Array, name: string): T {
 
 type PlainJob = MessageInitShape<typeof JobSpecSchema>;
 type ChildOptions = Omit<JobOptions, "id" | "tenant" | "uniqueKey" | "debounceKey" | "sequenceKey">;
+
+/** The part of a `Kind` that starting a child needs. That class is built on this file. */
+interface ChildKind<Args, Result> {
+  job: (args: Args, options?: JobOptions) => JobSpec;
+  /** Is never called. The compiler infers the type of the result from it. */
+  result: (carillon: never, id: string) => Promise<Result>;
+  /** @internal */
+  [decodeResultKey](result: Uint8Array, source: string, wasRead: boolean): Result;
+}
 
 /** @internal */
 export type ExecutionDelivery = Delivery<Execution, Journal>;
@@ -118,9 +126,6 @@ export class Execution {
     this.jobVersion = lease.jobVersion;
     this.progress = lease.progress;
     this[deliveryKey] = new Delivery<Execution, Journal>(this, lease, this.log);
-    if (new.target !== Execution) {
-      revealSubclassMembers(this);
-    }
   }
 
   /** The payload as text. */
@@ -205,15 +210,10 @@ export class Execution {
   }
 
   /** Creates a child job once, which may be a workflow. It is cancelled with this job, or if it loses a race. */
-  start<Args, Result>(name: string, kind: Kind<Args, Result>, args: Args, options?: ChildOptions): Promise<Child<Result>>;
-  start<Result>(name: string, kind: Kind<void, Result>): Promise<Child<Result>>;
+  start<Args, Result>(name: string, kind: ChildKind<Args, Result>, args: NoInfer<Args>, options?: ChildOptions): Promise<Child<Result>>;
+  start<Result>(name: string, kind: ChildKind<void, Result>): Promise<Child<Result>>;
   start(name: string, job: PlainJob): Promise<Child>;
-  start(
-    name: string,
-    what: Kind<unknown, unknown> | Kind<void, unknown> | PlainJob,
-    args?: unknown,
-    options?: ChildOptions,
-  ): Promise<Child> {
+  start(name: string, what: ChildKind<never, unknown> | PlainJob, args?: unknown, options?: ChildOptions): Promise<Child> {
     return durable(this, (journal) =>
       "job" in what
         ? journal.start(
@@ -244,19 +244,9 @@ export class Execution {
     return Math.max(0, lease.maxAttempts - (lease.attempt - uncountedAttempts));
   }
 
-  /** Stores a value of the program's own under this name. It has no effect on the attempt. */
-  set attemptsLeft(value: number) {
-    Object.defineProperty(this, "attemptsLeft", { value, writable: true, enumerable: true, configurable: true });
-  }
-
   /** Whether a durable call has suspended the attempt. Middleware sees such an attempt return, and the job continues later. */
   get isSuspended(): boolean {
     return this[deliveryKey].isSuspended;
-  }
-
-  /** Stores a value of the program's own under this name. It has no effect on the attempt. */
-  set isSuspended(value: boolean) {
-    Object.defineProperty(this, "isSuspended", { value, writable: true, enumerable: true, configurable: true });
   }
 
   /**

@@ -1,5 +1,11 @@
-/** Checks a job's options for callers without a compiler. Protobuf's `create` silently drops what it does not know. */
-import type { DescMessage } from "@bufbuild/protobuf";
+/** A job's options, and their check for callers without a compiler. Protobuf's `create` silently drops what it does not know. */
+import type { DescMessage, MessageInitShape } from "@bufbuild/protobuf";
+import type { JobSpecSchema } from "./gen/carillon/v1/job_pb.js";
+
+type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
+
+/** Any fields of a job except its payload. They replace the kind's defaults, except that labels and headers are merged. */
+export type JobOptions = Omit<MessageInitShape<typeof JobSpecSchema>, PayloadField | "$typeName" | "$unknown">;
 
 const wanted: Record<string, string> = {
   Duration: "a duration from durationFromMs",

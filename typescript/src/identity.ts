@@ -31,7 +31,7 @@ export function withJobIdentities<M extends Message>(request: M, newKey: () => s
   return { ...request, items: request.items.map((item, i) => identified(item, `${key}-${i}`)) };
 }
 
-/** A server would derive a missing id by hashing the key, which scatters new jobs over its store. Every version accepts an id instead. */
+/** A server would derive a missing id by hashing the key, which scatters new jobs over its store. */
 function identified(request: CreateJobRequest, idempotencyKey: string): CreateJobRequest {
   const { job } = request;
   if (request.idempotencyKey) {

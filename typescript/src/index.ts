@@ -7,8 +7,9 @@ export { Cancelled, ChildFailed, StepFailed, Suspended } from "./durable/types.j
 export type { Child, ChildOutcome, RunPolicy, SignalWaitOptions, Stored } from "./durable/types.js";
 export { CarillonError, Code, PermissionDeniedError, UnauthenticatedError, type JobIdentity, type Violation } from "./errors.js";
 export { Execution, type StepItem } from "./execution.js";
+export type { JobOptions } from "./fields.js";
 export type { Handler } from "./handler.js";
-export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type JobOptions, type KindOptions } from "./kind.js";
+export { JobFailed, Kind, type Enqueued, type EnqueueOptions, type KindOptions } from "./kind.js";
 export { AttemptLog } from "./logs.js";
 export type { Middleware } from "./middleware.js";
 export { handlerHeader, route, type Route } from "./route.js";

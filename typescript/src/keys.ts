@@ -8,13 +8,9 @@
 export const deliveryKey = Symbol.for("carillon.delivery");
 export const linesKey = Symbol.for("carillon.lines");
 export const setupKey = Symbol.for("carillon.workerSetup");
-export const servicesKey = Symbol.for("carillon.services");
 export const openPlatformKey = Symbol.for("carillon.openPlatform");
 export const serveHealthKey = Symbol.for("carillon.serveHealth");
 export const decodeResultKey = Symbol.for("carillon.decodeResult");
 export const awaitedKey = Symbol.for("carillon.awaited");
-/** Options that pass through the methods that a subclass may override: the caller will wait, and the execution has already ended. */
-export const willWaitKey = Symbol.for("carillon.willWait");
-export const endedKey = Symbol.for("carillon.ended");
 /** Holds the type of an error that stands for another, such as one that an isolated handler has thrown. */
 export const errorTypeKey = Symbol.for("carillon.errorType");

@@ -1,28 +1,27 @@
 /** Typed jobs. The conventions on the wire are those of the Go and Python clients, so that each can run the others' jobs. */
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { create } from "@bufbuild/protobuf";
 import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import { NonRetryable } from "./attempt-errors.js";
 import { brand } from "./brand.js";
 import type { Carillon } from "./client.js";
-import { CarillonError, NeedsNewerWorker } from "./errors.js";
+import { CarillonError, Code, NeedsNewerWorker } from "./errors.js";
 import type { Execution } from "./execution.js";
-import { checkFields } from "./fields.js";
+import { checkFields, type JobOptions } from "./fields.js";
 import { ExecutionState, type Execution as StoredExecution } from "./gen/carillon/v1/execution_pb.js";
 import { JobSpecSchema, StepSchema, type JobSpec } from "./gen/carillon/v1/job_pb.js";
 import type { CreateJobResponse } from "./gen/carillon/v1/job_service_pb.js";
 import { findIgnored } from "./ignored.js";
 import { decodeJson, encodeJson, findChange, findRounding, refuseChange } from "./json.js";
-import { decodeResultKey, endedKey, willWaitKey } from "./keys.js";
+import { decodeResultKey } from "./keys.js";
 import { errorText } from "./outcome.js";
 import { isProtobuf, resultOf, unavailable } from "./result.js";
 import { handlerHeader, type Route } from "./route.js";
 import { makeStep, mergeRetry, type StepOptions, type TypedStep } from "./step.js";
-import { createWithWait, type WaitOptions } from "./wait.js";
+import { durationFromMs } from "./time.js";
+import type { WaitOptions } from "./wait.js";
 
-type PayloadField = "payload" | "payloadText" | "payloadJson" | "payloadRef" | "contentType";
-
-/** Any fields of a job except its payload. They replace the kind's defaults, except that labels and headers are merged. */
-export type JobOptions = Omit<MessageInitShape<typeof JobSpecSchema>, PayloadField | "$typeName" | "$unknown">;
+/** How long a create waits for the job's end. It is short because until it returns, the caller does not have the job's id. */
+const createWaitMs = 250;
 
 /** The defaults of a kind's jobs, such as `queue` and `retry`, and its validator. */
 export interface KindOptions<Args> extends Omit<JobOptions, "id"> {
@@ -53,9 +52,6 @@ export interface EnqueueOptions extends JobOptions {
   /** Aborts the call. */
   signal?: AbortSignal;
 }
-
-/** How enqueueAndWait asks enqueue to begin the wait. */
-type WillWait = { [willWaitKey]?: true };
 
 /** A job that the server has accepted. */
 export interface Enqueued<Result> {
@@ -148,12 +144,9 @@ export class Kind<Args = void, Result = void> {
 
   /** Creates a job. It runs at once unless the options have a `schedule`. */
   async enqueue(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Enqueued<Result>> {
-    const { idempotencyKey, createBefore, signal, [willWaitKey]: willWait, ...fields }: EnqueueOptions & WillWait = options;
-    const request = { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
-    const receipt = await (willWait ? createWithWait(carillon.jobs, request, signal) : carillon.jobs.createJob(request, { signal }));
+    const receipt = await carillon.jobs.createJob(this.#request(args, options), { signal: options.signal });
     const { id, tenant, incarnation } = receipt;
-    const known = receipt.finished ? { [endedKey]: receipt.execution } : {};
-    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, incarnation, ...known }) };
+    return { id, receipt, result: (wait) => this.result(carillon, id, { ...wait, tenant, incarnation }) };
   }
 
   /**
@@ -162,12 +155,19 @@ export class Kind<Args = void, Result = void> {
    * `idempotencyKey`, the create was interrupted and may not have been applied: repeat the call with both.
    */
   async enqueueAndWait(carillon: Carillon, args: Args, options: EnqueueOptions = {}): Promise<Result> {
-    const marked: EnqueueOptions & WillWait = { ...options, [willWaitKey]: true };
-    const job = await this.enqueue(carillon, args, marked); // A subclass may have overridden it.
+    const { signal } = options;
+    const request = { ...this.#request(args, options), wait: durationFromMs(createWaitMs) };
+    const schedule = request.job.schedule?.when.case;
+    if (schedule === "every" || schedule === "cron") {
+      throw new CarillonError("a recurring job has no single result to wait for", Code.InvalidArgument, { notApplied: true });
+    }
+    const { id, tenant, incarnation, finished, execution } = await carillon.jobs.createJob(request, { signal });
     try {
-      return await job.result({ signal: options.signal });
+      return finished && execution?.jobId === id
+        ? this.#resultOf(execution, id)
+        : await this.result(carillon, id, { signal, tenant, incarnation });
     } catch (error) {
-      throw error instanceof CarillonError ? Object.assign(error, { jobId: job.id, notApplied: false }) : error;
+      throw error instanceof CarillonError ? Object.assign(error, { jobId: id, notApplied: false }) : error;
     }
   }
 
@@ -176,7 +176,10 @@ export class Kind<Args = void, Result = void> {
    * or an error of `resultOf`.
    */
   async result(carillon: Carillon, id: string, options: Omit<WaitOptions, "payloadFormat"> = {}): Promise<Result> {
-    const execution = await carillon.waitForJob(id, options);
+    return this.#resultOf(await carillon.waitForJob(id, options), id);
+  }
+
+  #resultOf(execution: StoredExecution, id: string): Result {
     if (execution.state !== ExecutionState.SUCCEEDED) {
       throw new JobFailed(execution);
     }
@@ -205,6 +208,12 @@ export class Kind<Args = void, Result = void> {
       kind: this.name,
       handler: async (execution, signal) => this.#encodeResult(await run(this.#argsOf(execution), execution, signal)),
     };
+  }
+
+  #request(args: Args, options: EnqueueOptions) {
+    const { idempotencyKey, createBefore, ...fields } = options;
+    delete fields.signal;
+    return { job: this.job(args, fields), idempotencyKey, createBefore: createBefore && timestampFromDate(createBefore) };
   }
 
   #encode(args: Args): Uint8Array {

@@ -2,7 +2,6 @@ import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Interrupted, TimedOut } from "./attempt-errors.js";
 import { Beats } from "./beats.js";
 import { Claims, type Slots } from "./claims.js";
-import { serviceOf } from "./client.js";
 import { DeadLetters } from "./dead-letters.js";
 import { withDurableOutcome } from "./durable/handler.js";
 import { Journal } from "./durable/journal.js";
@@ -82,7 +81,7 @@ export class Run {
       resolved: (e) => this.#waiting.has(e) && void Promise.resolve(this.#starting).then(() => this.#fillSlots()),
     });
     this.#journals = {
-      sender: new JournalSender(worker.carillon, this.#work.signal),
+      sender: new JournalSender(worker.carillon.journals, this.#work.signal),
       beats: this.#beats,
       lingering: new Lingering(() => this.#handling.size < config.concurrency && !this.#stopping.signal.aborted),
       runEnded: this.#work.signal,
@@ -157,7 +156,7 @@ export class Run {
     e.runEnded = this.#work.signal;
     e.reportStart = this.#reportStart;
     e.listItems = (step, pageToken) =>
-      serviceOf(this.#worker.carillon, "steps").listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
+      this.#worker.carillon.steps.listItems({ id: e.id, leaseToken: e.token, step, pageToken }, { signal: e.control.signal });
     e.lingerMs = this.#worker.config.lingerMs;
     e.stuckAfterMs = this.#worker.config.stuckAfterMs;
     e.scope = this.#platform.durable?.newScope(e.logger);
@@ -286,13 +285,12 @@ export class Run {
 
   /** Sees the run to its end, see Worker.run. */
   async #stop(hurry?: AbortSignal): Promise<void> {
-    let over = () => {};
-    const graceOver = new Promise<void>((resolve) => (over = resolve));
+    const graceOver = Promise.withResolvers<void>();
     const interrupt = () => {
       this.#isGraceOver = true;
       this.#handling.forEach((e) => this.#interrupt(e, new Interrupted("shutdown")));
       this.#freed();
-      over();
+      graceOver.resolve();
     };
     const grace = setTimeout(interrupt, this.#worker.config.graceMs);
     hurry?.addEventListener("abort", interrupt);
@@ -303,7 +301,7 @@ export class Run {
     while (this.#handling.size > (leavesStuck() ? this.#stuck.count : 0)) {
       await new Promise<void>((resolve) => (this.#freed = resolve));
     }
-    const drain = setTimeout(() => void graceOver.then(() => this.#work.abort()), drainMs);
+    const drain = setTimeout(() => void graceOver.promise.then(() => this.#work.abort()), drainMs);
     while (this.#unsettled.size > 0) {
       await Promise.all(this.#unsettled); // The last claim may bring more.
     }

@@ -123,7 +123,7 @@ function checkName(field: string, name: string): void {
 }
 
 function checkText(field: string, text: string, maxBytes: number): void {
-  refuseIf(text.includes("\0") || /\p{Surrogate}/u.test(text), `${field}: want UTF-8 without NUL characters`);
+  refuseIf(text.includes("\0") || !text.isWellFormed(), `${field}: want UTF-8 without NUL characters`);
   atMost(field, Buffer.byteLength(text), maxBytes, " bytes");
 }
 

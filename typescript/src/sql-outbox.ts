@@ -84,5 +84,5 @@ function payloadField(json: string | undefined): string {
 
 /** Reports whether every database stores a key unchanged. Unpaired surrogates would all become the same character. */
 export function isKey(key: unknown, maxBytes: number): boolean {
-  return typeof key === "string" && key !== "" && Buffer.byteLength(key) <= maxBytes && !key.includes("\0") && !/\p{Surrogate}/u.test(key);
+  return typeof key === "string" && key !== "" && Buffer.byteLength(key) <= maxBytes && !key.includes("\0") && key.isWellFormed();
 }

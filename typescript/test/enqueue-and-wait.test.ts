@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { ConnectError, type Interceptor } from "@connectrpc/connect";
 import { CarillonError, Code, connect, every, JobFailed, Kind, NonRetryable, route, Worker } from "@carillon-scheduler/client/node";
-import type { Carillon, EnqueueOptions } from "@carillon-scheduler/client/node";
 import type { CreateJobRequest } from "@carillon-scheduler/client/v1";
 import { quiet, startServer } from "./server.js";
 
@@ -70,24 +69,6 @@ test("an aborted wait has the id with which it can continue", async (t) => {
   assert.ok(error instanceof CarillonError && error.jobId !== undefined && !error.notApplied);
   startWorker(t);
   assert.equal(await double.result(client, error.jobId), 8);
-});
-
-test("the overrides of a subclass are called", async (t) => {
-  startWorker(t);
-  class Shifted extends Kind<number, number> {
-    override enqueue(carillon: Carillon, n: number, options?: EnqueueOptions) {
-      return super.enqueue(carillon, n + 1, { ...options, idempotencyKey: "shifted" });
-    }
-    override async result(...args: Parameters<Kind["result"]>) {
-      return -(await super.result(...args));
-    }
-  }
-  const shifted = new Shifted("double", { queue: "doubles" });
-  const { client, methods } = observed(t);
-  assert.equal(await shifted.enqueueAndWait(client, 1), -4);
-  methods.length = 0;
-  assert.equal(await shifted.enqueueAndWait(client, 1), -4);
-  assert.deepEqual(methods, ["CreateJob"]);
 });
 
 test("a repeated call does not get the result of another job with its id", async (t) => {

@@ -13,11 +13,10 @@ import { quiet, startServer } from "./server.js";
 
 const server = await startServer();
 
-/** Names that a program might choose. The library once used each, or gained it after its first release. */
+/** Names that a program might choose. The library uses most of them internally. */
 const ownNames = [
-  ...["lease", "logFields", "isSuspended", "token", "control", "guard", "logger", "timeout", "journal", "news", "log", "runEnded"],
+  ...["lease", "logFields", "token", "control", "guard", "logger", "timeout", "journal", "news", "log", "runEnded"],
   ...["carillon", "handler", "config", "prepare", "claim", "claimRequest", "openPlatform", "decodeResult"],
-  ...["exchanges", "steps", "journals"],
 ];
 const mine = Object.fromEntries(ownNames.map((name) => [name, "mine"]));
 const ownValuesOf = (object: object) => Object.fromEntries(ownNames.map((name) => [name, Reflect.get(object, name)]));
@@ -65,15 +64,6 @@ for (const [name, handler] of Object.entries(handlers)) {
   });
 }
 
-test("middleware's own isSuspended does not hide a failure", async () => {
-  const fails = new Kind("fails", { queue: "fails", ...oneAttempt });
-  const annotate: Middleware = (next) => (execution, signal) => next(Object.assign(execution, { isSuspended: true }), signal);
-  const handler = route(fails.handle(() => Promise.reject(new Error("out of stock"))));
-  const worker = new Worker(server.client, { queues: ["fails"], logger: quiet, middleware: [annotate] }, handler);
-  const job = await fails.enqueue(server.client, undefined);
-  await whileRunning(worker, () => assert.rejects(job.result(hang()), /out of stock/));
-});
-
 test("middleware may pass on an object that inherits from the execution, or a proxy", async () => {
   const derive: Middleware = (next) => (execution, signal) => next(Object.create(execution) as Execution, signal);
   const observe: Middleware = (next) => (execution, signal) => next(new Proxy(execution, {}), signal);
@@ -93,16 +83,6 @@ test("a subclass of the worker and a client may store any name", async (t) => {
   const worker = new Annotated(carillon, { queues: ["subclass"], logger: quiet, prefetch: 1 }, durableHandlers);
   assert.deepEqual(await whileRunning(worker, () => runBranches(carillon, "subclass")), resultOfBranches);
   assert.deepEqual([ownValuesOf(worker), ownValuesOf(carillon)], [mine, mine]);
-});
-
-test("a field that the library has gained does not hide a subclass's method", () => {
-  class Client extends Carillon {}
-  class Delivered extends Execution {}
-  Object.assign(Client.prototype, { steps: () => "mine" });
-  Object.assign(Delivered.prototype, { failedStep: () => "mine" });
-  const call = (object: object, name: string) => (Reflect.get(object, name) as () => string)();
-  assert.equal(call(new Client([createConnectTransport({ baseUrl: `http://${server.address}` })]), "steps"), "mine");
-  assert.equal(call(new Delivered(create(LeaseSchema)), "failedStep"), "mine");
 });
 
 test("the library calls the overrides of a kind, of a client and of its services", async (t) => {
@@ -164,13 +144,4 @@ test("exported objects use no name that their declarations do not publish", () =
     const isPublished = (name: string) => new RegExp(`^ +(readonly |get )?${name}\\b`, "m").test(declaration);
     assert.deepEqual(names.filter((name) => !["constructor", "stack"].includes(name) && !isPublished(name)), [], type);
   }
-});
-
-test("no member of an execution, a worker or a client is a getter without a setter, which a program could not overwrite", () => {
-  const readOnly = [Execution, Worker, Carillon].flatMap(({ name, prototype }) =>
-    Object.entries(Object.getOwnPropertyDescriptors(prototype))
-      .filter(([, descriptor]) => "get" in descriptor && descriptor.set === undefined)
-      .map(([member]) => `${name}.${member}`),
-  );
-  assert.deepEqual(readOnly, []);
 });

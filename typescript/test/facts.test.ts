@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError, type Transport } from "@connectrpc/connect";
-import { Carillon, Code, Worker } from "@carillon-scheduler/client";
+import { Carillon, Code, durationFromMs, Worker } from "@carillon-scheduler/client";
+import type { CompleteRequest } from "@carillon-scheduler/client/v1";
 import { useVirtualClock } from "./clock.js";
 import { quiet } from "./server.js";
 
@@ -12,7 +13,7 @@ const down = -1;
 /** Nodes in memory with the given API revisions. */
 function cluster(t: TestContext, revisions: number[]) {
   useVirtualClock(t);
-  const seen = { nodes: [] as number[], request: {} as object, probes: 0, loseResponses: 0 };
+  const seen = { nodes: [] as number[], request: {} as object, probes: 0, loseResponses: 0, leases: [] as object[] };
   const transport = (node: number): Transport => ({
     stream: () => assert.fail("the API has no streams"),
     async unary(method, _signal, _timeoutMs, _header, request) {
@@ -29,7 +30,8 @@ function cluster(t: TestContext, revisions: number[]) {
         }
       }
       await sleep(method.name === "Claim" ? 100 : 0);
-      const message = create(method.output, { apiRevision: revision } as never);
+      const leases = method.name === "Claim" ? seen.leases.splice(0) : [];
+      const message = create(method.output, { apiRevision: revision, leases, results: [{}] } as never);
       return { stream: false, service: method.parent, method, header: new Headers(), trailer: new Headers(), message };
     },
   });
@@ -126,4 +128,21 @@ test("a worker says that its server is too old, and works after the upgrade", as
   assert.notDeepEqual(seen.nodes, []);
   stop.abort();
   await running;
+});
+
+test("an outcome waits for a server that is new enough", async (t) => {
+  const revisions = [6];
+  const { c, seen } = cluster(t, revisions);
+  seen.leases.push({ executionId: "e", leaseToken: "t", leaseLength: durationFromMs(600_000) });
+  const stop = new AbortController();
+  const running = new Worker(c, { queues: ["q"], concurrency: 1, graceMs: 60_000, logger: quiet }, () => {
+    stop.abort();
+    revisions[0] = 5;
+    seen.loseResponses = 1;
+  }).run(stop.signal);
+  await sleep(20_000);
+  seen.request = {};
+  revisions[0] = 6;
+  await running;
+  assert.equal((seen.request as CompleteRequest).items[0]!.outcome.case, "succeeded");
 });

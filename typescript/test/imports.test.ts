@@ -32,14 +32,11 @@ function findCycle(sources: Sources): string[] {
   return search(sources.keys(), []);
 }
 
-test("the source files have no import cycle, apart from one between two released types", () => {
+test("the source files have no import cycle", () => {
   const names = readdirSync("src", { recursive: true, encoding: "utf8" });
   const written = names.filter((name) => name.endsWith(".ts") && !name.startsWith("gen/"));
   const sources: Sources = new Map(written.map((name) => [name, readFileSync(join("src", name), "utf8")]));
   assert.ok(importsOf("worker.ts", sources).includes("run.ts"));
-  // The one exception: the released signatures of Execution.start and Kind.handle name each other's classes.
-  const exception = 'import type { JobOptions, Kind } from "./kind.js";';
-  sources.set("execution.ts", sources.get("execution.ts")!.replace(exception, ""));
   const cycle = findCycle(sources);
   assert.equal(cycle.length, 0, `${cycle.join(" imports ")}; move what they share to a lower file, or describe it there with an interface`);
 });

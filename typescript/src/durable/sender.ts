@@ -1,4 +1,4 @@
-import { serviceOf, type Carillon } from "../client.js";
+import type { Carillon } from "../client.js";
 import { CarillonError, isRefused } from "../errors.js";
 import type { RecordJournalItem, RecordJournalResult } from "../gen/carillon/v1/journal_service_pb.js";
 
@@ -21,13 +21,9 @@ export class JournalSender {
   #calls = 0;
 
   constructor(
-    private readonly carillon: Carillon,
+    readonly journals: Carillon["journals"],
     private readonly runEnded: AbortSignal,
   ) {}
-
-  get journals(): Carillon["journals"] {
-    return serviceOf(this.carillon, "journals");
-  }
 
   write(item: RecordJournalItem, bytes: number): Promise<RecordJournalResult> {
     return new Promise((resolve, reject) => {

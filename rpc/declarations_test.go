@@ -80,11 +80,8 @@ func TestEveryCallDeclaresItsAccessRuleQuotaAndBounds(t *testing.T) {
 		}
 		for _, path := range pathsIn(method.Input(), nil) {
 			field := path.last()
-			isEncoded, isInEncoded := callspec.EncodedMessage(field) != "", len(path) > 1 && callspec.EncodedMessage(path[0]) != ""
-			switch {
-			case isEncoded && len(path) > 1:
-				t.Errorf("%s: %s is encoded, so it must be at the top level", method.Name(), field.FullName())
-			case field.Kind() == protoreflect.BytesKind && !isEncoded && !isInEncoded && !slices.Contains(opaque, field.Name()):
+			isEncoded := slices.ContainsFunc(path, func(f protoreflect.FieldDescriptor) bool { return callspec.EncodedMessage(f) != "" })
+			if field.Kind() == protoreflect.BytesKind && !isEncoded && !slices.Contains(opaque, field.Name()) {
 				t.Errorf("%s: %s needs (encoded_message) if the server decodes it", method.Name(), field.FullName())
 			}
 		}

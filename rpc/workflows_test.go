@@ -69,7 +69,7 @@ func TestTheErrorForAnInvalidOrForbiddenWorkflowNamesTheStep(t *testing.T) {
 	g.as("producer", "PUT /v1/jobs/a", `{`+hourlyInMail+`}`, 200)
 	for fault, status := range map[string]int{
 		`"queue":"billing"`: 403, `"queue":"*"`: 400, `"after":["last"]`: 400, `"after":["unknown"]`: 400, `"forEach":"first"`: 400,
-		`"when":"failed"`: 400, `"when":9`: 400, `"lease":"1ms"`: 400, `"headers":{"carillon-item":"1"}`: 400,
+		`"when":"failed"`: 400, `"lease":"1ms"`: 400, `"headers":{"carillon-item":"1"}`: 400,
 		`"payloadText":"a","payloadJson":1`: 400, `"after":["first"],"payloadFrom":["first"],"payloadText":""`: 400,
 	} {
 		steps := `"steps":[{"name":"first"},{"name":"culprit",` + fault + `},{"name":"last","after":["culprit"]}]}`

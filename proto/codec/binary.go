@@ -3,6 +3,7 @@ package codec
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -42,6 +43,11 @@ func Append(dst []byte, m proto.Message) ([]byte, error) {
 		return nil, fmt.Errorf("marshal %T: %w", m, err)
 	}
 	return dst, nil
+}
+
+// AppendRepaired is like Append, but replaces invalid UTF-8 in strings with U+FFFD. It is much slower.
+func AppendRepaired(dst []byte, m proto.Message) []byte {
+	return appendFields(dst, m.ProtoReflect(), func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") })
 }
 
 // Unmarshal decodes data into the empty message m, which shares no memory with it. Strings are read as they are, even if they are not

@@ -90,7 +90,9 @@ func fill(m protoreflect.Message, text string, depth int) {
 			m.Set(field, value(field, m.NewField(field)))
 		}
 	}
-	m.SetUnknown(protowire.AppendString(protowire.AppendTag(nil, 9999, protowire.BytesType), text))
+	if m.Descriptor().ParentFile().Package() != "google.protobuf" { // generated code drops the unknown fields of times and durations
+		m.SetUnknown(protowire.AppendString(protowire.AppendTag(nil, 9999, protowire.BytesType), text))
+	}
 }
 
 func TestEveryMessageKeepsInvalidUTF8WithOrWithoutGeneratedCode(t *testing.T) {

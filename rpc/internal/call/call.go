@@ -31,7 +31,8 @@ type Call struct {
 	Header http.Header
 	// Warnings are sent with a successful response.
 	Warnings []Warning
-	// ReleaseBody returns the request's share of the node's memory budget.
+	// ReleaseBody returns the request's share of the node's memory budget. A handler calls it before it waits, once it has validated a
+	// request whose fields are all small.
 	ReleaseBody func()
 	// Undelivered, if set, releases what the handler granted when the response cannot be delivered.
 	Undelivered func()
@@ -65,11 +66,4 @@ func NewCommand(ctx context.Context) *storagev1.Command {
 func Origin(ctx context.Context) *storagev1.Origin {
 	c := From(ctx)
 	return &storagev1.Origin{RequestId: c.RequestID, TraceId: c.TraceID, Actor: c.Actor}
-}
-
-// ReleaseMemory returns a validated request's share of the memory budget before a wait. Its known fields are small, and the
-// others are dropped.
-func ReleaseMemory(ctx context.Context, req proto.Message) {
-	req.ProtoReflect().SetUnknown(nil)
-	From(ctx).ReleaseBody()
 }

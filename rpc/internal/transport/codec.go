@@ -12,7 +12,6 @@ import (
 
 	"connectrpc.com/connect/v2/connectproto"
 	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
@@ -20,8 +19,13 @@ import (
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
-// BinaryCodec is Connect's "proto" codec. Strings are not checked for UTF-8 here: the handlers do, and name the field.
+// BinaryCodec is Connect's "proto" codec for the public API. It checks requests before decoding them.
 type BinaryCodec struct{ codec.Proto }
+
+// MarshalWrite encodes a response into dst.
+func (BinaryCodec) MarshalWrite(_ context.Context, dst io.Writer, message any) error {
+	return codec.Encode(dst, message, appendResponse)
+}
 
 // UnmarshalRead decodes the message in src.
 func (c BinaryCodec) UnmarshalRead(_ context.Context, src io.Reader, message any) error {
@@ -30,11 +34,8 @@ func (c BinaryCodec) UnmarshalRead(_ context.Context, src io.Reader, message any
 
 // Unmarshal copies what it keeps: data is one of Connect's pooled buffers.
 func (c BinaryCodec) Unmarshal(data []byte, message any) error {
-	if err := boundFields(data); err != nil {
-		return err
-	}
 	if m, ok := message.(proto.Message); ok {
-		if err := boundBinaryValues(data, m); err != nil {
+		if err := checkEncoded(data, m); err != nil {
 			return err
 		}
 	}
@@ -44,6 +45,10 @@ func (c BinaryCodec) Unmarshal(data []byte, message any) error {
 // jsonCodec is Connect's "json" codec. It rejects unknown fields, so that a misspelled field is not mistaken for an unset
 // one.
 type jsonCodec struct{ *connectproto.JSONCodec }
+
+func (jsonCodec) MarshalWrite(_ context.Context, dst io.Writer, message any) error {
+	return codec.Encode(dst, message, appendJSONResponse)
+}
 
 func (c jsonCodec) UnmarshalRead(_ context.Context, src io.Reader, message any) error {
 	return codec.Decode(src, message, c.Unmarshal)
@@ -64,7 +69,7 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 	if err := userinput.CheckBase64(data, m.ProtoReflect().Descriptor()); err != nil {
 		return err
 	}
-	return nil
+	return checkDecoded(m)
 }
 
 // decodeREST is decodeJSON for a REST body, which may also use the forms of package userinput and begin with a byte order mark.
@@ -102,25 +107,6 @@ func decodeJSON(data []byte, m proto.Message) (field, text string) {
 }
 
 var errParts = fmt.Errorf("contains more than %d nested messages", limits.MaxParts)
-
-// boundFields rejects a binary message with more than limits.MaxParts top-level fields. Their contents are limited field by field
-// later. Malformed input is left for the decoder to report.
-func boundFields(data []byte) error {
-	if len(data) <= 2*limits.MaxParts { // a field takes at least two bytes
-		return nil
-	}
-	for n := 0; len(data) > 0; n++ {
-		_, _, size := protowire.ConsumeField(data)
-		if size < 0 {
-			return nil
-		}
-		if n == limits.MaxParts {
-			return errParts
-		}
-		data = data[size:]
-	}
-	return nil
-}
 
 // boundObjects refuses JSON of more than limits.MaxParts objects.
 func boundObjects(data []byte) error {

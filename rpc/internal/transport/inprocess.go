@@ -51,16 +51,16 @@ func (p *InProcess) Close() {
 }
 
 // copyEncoded copies a message by way of its encoding. The server receives the bytes, so that it can limit them before it decodes them.
-func copyEncoded(dst, src any) error {
-	data, err := codec.Proto{}.Marshal(src)
+func copyEncoded(dst, src any) (err error) {
+	if request, ok := dst.(*[]byte); ok {
+		*request, err = codec.Proto{}.Marshal(src)
+		return err
+	}
+	response, err := appendResponse(nil, src.(proto.Message))
 	if err != nil {
 		return err
 	}
-	if encoded, ok := dst.(*[]byte); ok {
-		*encoded = data
-		return nil
-	}
-	return codec.Proto{}.Unmarshal(data, dst)
+	return codec.Proto{}.Unmarshal(response, dst)
 }
 
 func (p *InProcess) serve(ctx context.Context, spec connect.Spec, stream connect.ServerStream) error {

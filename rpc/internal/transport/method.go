@@ -79,12 +79,8 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 		}
 		return handle(ctx, req)
 	}
-	bounded, err := withEncodedBounds(schema.Input(), s.paged(facts, atLevel))
-	if err != nil {
-		return err
-	}
 	m.facts = facts
-	guarded := withRetryKey(facts, withPayloadForms(guard.Wrap(rule, WithStaleness(bounded))))
+	guarded := withRetryKey(facts, withPayloadForms(guard.Wrap(rule, WithStaleness(s.paged(facts, atLevel)))))
 	m.call = traced(s, observed(s, m.procedure, whileConnected(s.cfg.Connected, facts, guarded)))
 	spec := connect.Spec{StreamType: connect.StreamTypeUnary, Schema: schema, Procedure: m.procedure}
 	s.calls.Register(connect.Method{Spec: spec, Handler: m.serve})
@@ -97,6 +93,9 @@ func (s *Server) mount(m *Method, schema protoreflect.MethodDescriptor) error {
 func (m *Method) serve(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
 	req := m.newRequest()
 	if err := stream.Receive(req); err != nil {
+		if refusal, ok := errors.AsType[*connect.Error](errors.Unwrap(err)); ok { // Connect's wrapper lacks its details
+			return refusal
+		}
 		return err
 	}
 	if err := ctx.Err(); err != nil {

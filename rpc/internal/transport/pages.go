@@ -89,7 +89,6 @@ func (s *Server) paged(facts *callspec.Call, handle call.Handler) call.Handler {
 		c := ctx.Value(exchangeKey{}).(*exchange)
 		c.page = pageMemory{budget: s.cfg.Memory, tier: tier, charge: capacity.Charge{Caller: c.Transfer, Identity: c.body.charge.Identity}}
 		ctx = query.WithMemory(ctx, c.page.reserve)
-		req.ProtoReflect().SetUnknown(nil) // a handler that waits releases the request's memory
 		var deadline time.Time
 		for warnings := len(c.call.Warnings); ; c.call.Warnings = c.call.Warnings[:warnings] {
 			res, err := handle(ctx, proto.Clone(req)) // handlers may change their request

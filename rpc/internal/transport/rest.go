@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -152,7 +151,7 @@ func (t *rest) write(w http.ResponseWriter, status int, body []byte) {
 
 // marshalJSON encodes without the random spaces that protojson puts in.
 func marshalJSON(m proto.Message) ([]byte, error) {
-	body, err := protojson.Marshal(m)
+	body, err := appendJSONResponse(nil, m)
 	if err != nil {
 		return nil, err
 	}
@@ -187,6 +186,9 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 	rt.setPath(m, values, &v)
 	rt.setQuery(m, r.URL, &v)
 	if err := v.Err(); err != nil {
+		return http.StatusBadRequest, err
+	}
+	if err := checkDecoded(req); err != nil {
 		return http.StatusBadRequest, err
 	}
 	return http.StatusBadRequest, rt.maskEmptyFields(body, m)

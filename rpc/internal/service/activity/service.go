@@ -100,7 +100,7 @@ func (s *Service) WaitJob(ctx context.Context, req *carillonv1.WaitJobRequest) (
 	if req.FollowReplacements != nil {
 		awaited.FollowsReplacements = *req.FollowReplacements
 	}
-	call.ReleaseMemory(ctx, req)
+	call.From(ctx).ReleaseBody()
 	found, err := query.WaitJob(ctx, s.Events, awaited, eventlog.Wait{Timeout: wait, Stop: s.Stopping})
 	if err != nil {
 		return nil, err

@@ -46,7 +46,7 @@ func (s *Service) ReadEvents(ctx context.Context, req *carillonv1.ReadEventsRequ
 	if err != nil {
 		return nil, err
 	}
-	call.ReleaseMemory(ctx, req)
+	call.From(ctx).ReleaseBody()
 	if !isResuming {
 		if query.Cursor, err = s.Log.Seek(ctx, start); err != nil {
 			return nil, eventLogError(err)

@@ -47,7 +47,7 @@ func (s *Service) GetExecution(ctx context.Context, req *carillonv1.GetExecution
 	var found query.Execution
 	var err error
 	if req.Wait != nil {
-		call.ReleaseMemory(ctx, req)
+		call.From(ctx).ReleaseBody()
 		found.Row, err = query.WaitExecution(ctx, s.Events, id, eventlog.Wait{Timeout: wait, Stop: s.Stopping, Stale: req.Stale})
 	} else {
 		found, err = query.GetExecution(ctx, s.Shards, id, req.Stale, req.WithPayload)

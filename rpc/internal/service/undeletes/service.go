@@ -8,8 +8,6 @@ import (
 	"maps"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -115,7 +113,7 @@ func parseJobs(req *carillonv1.UndeleteJobsRequest) (jobs []*storagev1.SavedJob,
 	seen := map[string]bool{}
 	for i := 0; i < min(len(req.Jobs), fsm.MaxBatch) && len(v.List) == 0; i++ {
 		job, field := &storagev1.SavedJob{}, fmt.Sprintf("jobs[%d]", i)
-		switch err := (proto.UnmarshalOptions{RecursionLimit: 16, DiscardUnknown: true}).Unmarshal(req.Jobs[i], job); {
+		switch err := job.UnmarshalVT(req.Jobs[i]); {
 		case err != nil || job.Job == nil:
 			v.Add(field, "is not a job from a backup; use 'carillon backup undelete'")
 		case job.Tenant != req.Tenant:

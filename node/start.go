@@ -213,6 +213,6 @@ func (n *Node) address() string {
 func (n *Node) describeSelf() *clusterv1.NodeStatus {
 	return &clusterv1.NodeStatus{
 		Id: n.member.NodeID(), Name: n.cfg.Name, Store: n.local.Store, Address: n.address(), Version: Version,
-		StartedMs: n.started.UnixMilli(), Boot: n.dir.Ident().Boots, ZoneVersion: n.zones.Version(),
+		StartedMs: n.started.UnixMilli(), ZoneVersion: n.zones.Version(),
 	}
 }

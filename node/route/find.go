@@ -125,7 +125,7 @@ func (p *Poller) heldAt(ctx context.Context, store, claimID string) (*clusterv1.
 	if err != nil {
 		return nil, err
 	}
-	return call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, From: p.self, ClaimId: claimID})
+	return call(ctx, peer, peer.client.Held, &clusterv1.HeldRequest{Store: store, ClaimId: claimID})
 }
 
 // recoverEarlier collects the leases that earlier calls of the claim were granted.

@@ -752,7 +752,7 @@ func TestACallForAnotherStoreHasNoEffect(t *testing.T) {
 		if res, err := call(t.Context(), third, third.client.Poll, req); !shard.NothingDone(err) {
 			t.Errorf("the poll got %v, %v", res, err)
 		}
-		held := &clusterv1.HeldRequest{Store: b.store, From: a.store, ClaimId: "c1"}
+		held := &clusterv1.HeldRequest{Store: b.store, ClaimId: "c1"}
 		if res, err := call(t.Context(), third, third.client.Held, held); !shard.NothingDone(err) {
 			t.Errorf("the query got %v, %v", res, err)
 		}

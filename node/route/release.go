@@ -126,7 +126,7 @@ func (p *Poller) FlushReleases(ctx context.Context) {
 		peer, err := p.router.peer(store)
 		for err == nil && len(leases) > 0 {
 			n := min(len(leases), maxReleasesPerCall)
-			_, err = call(ctx, peer, peer.client.Release, &clusterv1.ReleaseRequest{Store: store, From: p.self, Leases: leases[:n]})
+			_, err = call(ctx, peer, peer.client.Release, &clusterv1.ReleaseRequest{Store: store, Leases: leases[:n]})
 			if err == nil {
 				leases = leases[n:]
 			}

@@ -165,7 +165,7 @@ func (r *Router) Transfer(ctx context.Context, store string, handovers []*cluste
 	if err != nil {
 		return nil, err
 	}
-	res, err := call(ctx, p, p.client.Transfer, &clusterv1.TransferRequest{Store: store, From: r.cfg.Self, Handovers: handovers})
+	res, err := call(ctx, p, p.client.Transfer, &clusterv1.TransferRequest{Store: store, Handovers: handovers})
 	switch {
 	case err != nil:
 		return nil, err
@@ -181,7 +181,7 @@ func (r *Router) Verification(ctx context.Context, store string, shard uint32, i
 	if err != nil {
 		return nil, err
 	}
-	return call(ctx, p, p.client.Verification, &clusterv1.VerificationRequest{Store: store, From: r.cfg.Self, Shard: shard, Id: id})
+	return call(ctx, p, p.client.Verification, &clusterv1.VerificationRequest{Store: store, Shard: shard, Id: id})
 }
 
 // peer returns the peer for a store, replacing it if the store's address has changed.
@@ -314,7 +314,7 @@ func (r *Router) forward(ctx context.Context, store string, cmds []shard.Command
 	if err != nil {
 		return all(len(cmds), err)
 	}
-	req := &clusterv1.ProposeRequest{Store: store, From: r.cfg.Self, CanWait: canWait, Commands: make([]*clusterv1.ShardCommand, len(cmds))}
+	req := &clusterv1.ProposeRequest{Store: store, CanWait: canWait, Commands: make([]*clusterv1.ShardCommand, len(cmds))}
 	for i := range cmds {
 		req.Commands[i] = &clusterv1.ShardCommand{Shard: cmds[i].Shard, Command: cmds[i].Command}
 	}

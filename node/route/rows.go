@@ -40,7 +40,7 @@ func (r *Router) View(ctx context.Context, shardID uint32, stale bool, stores []
 			defer cancel()
 			watchdog := time.AfterFunc(attemptTimeout, cancel)
 			defer watchdog.Stop()
-			rows, err := openRows(ctx, p.client, watchdog, &clusterv1.RowsOpen{Store: store, From: r.cfg.Self, Shard: shardID, Stale: stale})
+			rows, err := openRows(ctx, p.client, watchdog, &clusterv1.RowsOpen{Store: store, Shard: shardID, Stale: stale})
 			if err != nil {
 				return err
 			}

@@ -183,7 +183,7 @@ func shardStatus(s *clusterv1.ShardStatus) backend.ShardStatus {
 // NodeStatus describes this node and the replicas on it.
 func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusRequest) (*clusterv1.NodeStatusResponse, error) {
 	res := &clusterv1.NodeStatusResponse{Node: st.Self()}
-	res.Node.Ready, res.Node.ClockOk, res.Node.NowMs = len(st.NotReady()) == 0, st.Local.Clock.MayFire(), st.Local.Clock.Now()
+	res.Node.Ready, res.Node.ClockOk = len(st.NotReady()) == 0, st.Local.Clock.MayFire()
 	res.Node.ClockVirtual, res.Node.ZoneDataStale = st.VirtualClock, st.ZoneDataStale(st.Local.Clock.Now())
 	res.Node.EtcdVoter, res.Node.EtcdLearner = st.Role()
 	res.Node.Controller, res.Node.Behind = st.IsController(), st.Due.Behind()
@@ -226,10 +226,7 @@ func (st *Status) NodeStatus(ctx context.Context, req *clusterv1.NodeStatusReque
 		res.Throughput = throughputMessage(st.ownThroughput(throughputQuery(query)))
 	}
 	for _, p := range st.Peers.Status() {
-		res.Peers = append(res.Peers, &clusterv1.PeerStatus{
-			Store: p.Store, Connected: p.Connected, SilentMs: p.SilentFor.Milliseconds(), Suspect: p.Suspect,
-			BreakerOpen: st.Router.Open(p.Store), ClockKnown: p.Clock.Known, ClockOffsetMs: p.Clock.ClockOffset.Milliseconds(),
-		})
+		res.Peers = append(res.Peers, &clusterv1.PeerStatus{Store: p.Store, Connected: p.Connected, SilentMs: p.SilentFor.Milliseconds()})
 	}
 	return res, nil
 }
@@ -244,8 +241,7 @@ func (st *Status) replicaStatus(s replica.Status, due backlog.Timers) (*clusterv
 	one := &clusterv1.ShardStatus{
 		Id: s.Shard, LeaderStore: s.LeaderStore, Epoch: s.Term, Established: s.Established, Degraded: s.Degraded,
 		Applied: s.Applied, Jobs: meta.GetJobs(), Waiting: meta.GetWaiting(), Ready: meta.GetReady(), Leased: meta.GetLeased(),
-		Retrying: meta.GetRetrying(), Dead: meta.GetDead(), Held: meta.GetHeld(), ReplicaId: s.ReplicaID, Committed: s.Commit,
-		LastIndex: s.LogLast, Generation: s.Gen, ClockMs: meta.GetClockMs(),
+		Retrying: meta.GetRetrying(), Dead: meta.GetDead(), Held: meta.GetHeld(), Committed: s.Commit,
 		Blocked: meta.GetBlocked(), RunningWorkflows: meta.GetRunning(), StalledSequences: meta.GetStalledSequences(), Suspended: meta.GetSuspended(),
 	}
 	stores := st.Placement.ReplicaStores(s)

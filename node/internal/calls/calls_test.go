@@ -191,7 +191,7 @@ func TestLargeCallsUseHTTP(t *testing.T) {
 		defer cancel()
 		for _, size := range []int{maxRequestBytes, maxRequestBytes + 1} {
 			const fieldOverhead = 4
-			_, err := p.client.Propose(ctx, &clusterv1.ProposeRequest{From: strings.Repeat("a", size-fieldOverhead)})
+			_, err := p.client.Propose(ctx, &clusterv1.ProposeRequest{Store: strings.Repeat("a", size-fieldOverhead)})
 			if errors.Is(err, errUsedHTTP) != (size > maxRequestBytes) {
 				t.Errorf("%d bytes: %v", size, err)
 			}

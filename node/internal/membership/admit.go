@@ -15,7 +15,7 @@ import (
 // healthy one.
 func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*clusterv1.JoinResponse, error) {
 	busy := func(reason string) (*clusterv1.JoinResponse, error) {
-		return &clusterv1.JoinResponse{Busy: true, RetryAfterMs: probeEvery.Milliseconds(), Reason: reason}, nil
+		return &clusterv1.JoinResponse{Busy: true, Reason: reason}, nil
 	}
 	if !m.registered.Load() {
 		return busy("the contacted node is still starting")
@@ -84,7 +84,7 @@ func (m *Member) Join(ctx context.Context, req *clusterv1.JoinRequest) (*cluster
 	}
 	res := &clusterv1.JoinResponse{ClusterId: joined.ClusterID, InitialCluster: joined.InitialCluster}
 	for _, one := range joined.Members {
-		res.Members = append(res.Members, &clusterv1.Member{Id: one.ID, Name: one.Name, PeerUrl: one.PeerURL, Learner: one.Learner})
+		res.Members = append(res.Members, &clusterv1.Member{PeerUrl: one.PeerURL})
 	}
 	return res, nil
 }
@@ -97,7 +97,7 @@ func (m *Member) forwardJoin(ctx context.Context, req *clusterv1.JoinRequest) (*
 		err = errors.New("the contacted node is not a member of the control plane")
 	}
 	if err != nil {
-		return &clusterv1.JoinResponse{Busy: true, RetryAfterMs: probeEvery.Milliseconds(), Reason: err.Error()}, nil
+		return &clusterv1.JoinResponse{Busy: true, Reason: err.Error()}, nil
 	}
 	req.PassedOn = true
 	for _, p := range peersOf(members) {

@@ -130,9 +130,7 @@ func (m *Member) candidates() (peers []Peer) {
 func (m *Member) probePeer(ctx context.Context, p Peer) response {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	res, err := m.peers.Ask().Probe(ctx, p.Addr, &clusterv1.ProbeRequest{
-		Name: m.cfg.Name, StoreUuid: m.dir.Ident().StoreUUID, PeersHash: peersHash(m.cfg.Peers),
-	})
+	res, err := m.peers.Ask().Probe(ctx, p.Addr, &clusterv1.ProbeRequest{StoreUuid: m.dir.Ident().StoreUUID})
 	if err != nil {
 		return response{Peer: p, Err: err}
 	}

@@ -45,7 +45,7 @@ func (dg *DiskGuard) refuseOldCaller(ctx context.Context, store, addr string) er
 	}
 	ctx, cancel := context.WithTimeout(ctx, callbackTimeout)
 	defer cancel()
-	res, _ := dg.peers.Ask().Probe(ctx, addr, &clusterv1.ProbeRequest{Name: dg.cfg.Name, StoreUuid: dg.dir.Ident().StoreUUID})
+	res, _ := dg.peers.Ask().Probe(ctx, addr, &clusterv1.ProbeRequest{StoreUuid: dg.dir.Ident().StoreUUID})
 	return refuseOldNode(res)
 }
 

@@ -173,9 +173,7 @@ func (dg *DiskGuard) surveyPeers(ctx context.Context, addrs []string) survey {
 	defer cancel()
 	ident, configured := dg.dir.Ident(), dg.cfg.configuredAddrs()
 	reports := shard.All(ctx, addrs, func(ctx context.Context, addr string) peerReport {
-		res, err := dg.peers.Ask().Probe(ctx, addr, &clusterv1.ProbeRequest{
-			Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Address: dg.cfg.Address,
-		})
+		res, err := dg.peers.Ask().Probe(ctx, addr, &clusterv1.ProbeRequest{StoreUuid: ident.StoreUUID, Address: dg.cfg.Address})
 		return peerReport{addr: addr, configured: slices.Contains(configured, addr), res: res, err: err}
 	})
 	return newSurvey(ident, dg.cfg.Address, reports)
@@ -250,8 +248,8 @@ func (dg *DiskGuard) Probe(ctx context.Context, req *clusterv1.ProbeRequest) (*c
 	}
 	ident := dg.dir.Ident()
 	res := &clusterv1.ProbeResponse{
-		Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers), Formed: ident.Formed,
-		Boot: ident.Boots, BootId: ident.BootID, Version: dg.cfg.Version, Address: dg.cfg.Address,
+		Name: dg.cfg.Name, StoreUuid: ident.StoreUUID, PeersHash: peersHash(dg.cfg.Peers),
+		BootId: ident.BootID, Version: dg.cfg.Version, Address: dg.cfg.Address,
 		History: dg.Announcement(nil, true), Encrypted: dg.cfg.Encrypted, Level: supportedLevel(),
 	}
 	if dg.inCluster.Load() {

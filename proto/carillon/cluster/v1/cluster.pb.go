@@ -231,10 +231,7 @@ func (VerificationState) EnumDescriptor() ([]byte, []int) {
 // ProbeRequest identifies the caller.
 type ProbeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	StoreUuid string                 `protobuf:"bytes,2,opt,name=store_uuid,json=storeUuid,proto3" json:"store_uuid,omitempty"`
-	// A hash of the peer list that the caller was started with. Empty if it has none.
-	PeersHash string `protobuf:"bytes,3,opt,name=peers_hash,json=peersHash,proto3" json:"peers_hash,omitempty"`
 	// The caller's advertised address. Set by a node that restarts with an existing data directory.
 	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -271,23 +268,9 @@ func (*ProbeRequest) Descriptor() ([]byte, []int) {
 	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{0}
 }
 
-func (x *ProbeRequest) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
 func (x *ProbeRequest) GetStoreUuid() string {
 	if x != nil {
 		return x.StoreUuid
-	}
-	return ""
-}
-
-func (x *ProbeRequest) GetPeersHash() string {
-	if x != nil {
-		return x.PeersHash
 	}
 	return ""
 }
@@ -308,13 +291,7 @@ type ProbeResponse struct {
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Hash of the list of peers that the node was started with.
 	PeersHash string `protobuf:"bytes,4,opt,name=peers_hash,json=peersHash,proto3" json:"peers_hash,omitempty"`
-	// Whether the cluster's shards have been created.
-	Formed bool `protobuf:"varint,5,opt,name=formed,proto3" json:"formed,omitempty"`
-	// The members of etcd as the node knows them.
-	Members []*Member `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`
-	// The number of times that the store has started.
-	Boot    uint64 `protobuf:"varint,7,opt,name=boot,proto3" json:"boot,omitempty"`
-	Version string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	Version   string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	// The highest level of the state machine that the node's binary supports.
 	Level uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
 	// The node's address on the cluster listener, host:port.
@@ -393,27 +370,6 @@ func (x *ProbeResponse) GetPeersHash() string {
 	return ""
 }
 
-func (x *ProbeResponse) GetFormed() bool {
-	if x != nil {
-		return x.Formed
-	}
-	return false
-}
-
-func (x *ProbeResponse) GetMembers() []*Member {
-	if x != nil {
-		return x.Members
-	}
-	return nil
-}
-
-func (x *ProbeResponse) GetBoot() uint64 {
-	if x != nil {
-		return x.Boot
-	}
-	return 0
-}
-
 func (x *ProbeResponse) GetVersion() string {
 	if x != nil {
 		return x.Version
@@ -473,11 +429,7 @@ func (x *ProbeResponse) GetEncrypted() bool {
 // Member is a member of the embedded etcd.
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	PeerUrl       string                 `protobuf:"bytes,3,opt,name=peer_url,json=peerUrl,proto3" json:"peer_url,omitempty"`
-	Learner       bool                   `protobuf:"varint,4,opt,name=learner,proto3" json:"learner,omitempty"`
-	StoreUuid     string                 `protobuf:"bytes,5,opt,name=store_uuid,json=storeUuid,proto3" json:"store_uuid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,37 +464,9 @@ func (*Member) Descriptor() ([]byte, []int) {
 	return file_carillon_cluster_v1_cluster_proto_rawDescGZIP(), []int{2}
 }
 
-func (x *Member) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *Member) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
 func (x *Member) GetPeerUrl() string {
 	if x != nil {
 		return x.PeerUrl
-	}
-	return ""
-}
-
-func (x *Member) GetLearner() bool {
-	if x != nil {
-		return x.Learner
-	}
-	return false
-}
-
-func (x *Member) GetStoreUuid() string {
-	if x != nil {
-		return x.StoreUuid
 	}
 	return ""
 }
@@ -630,12 +554,11 @@ func (x *JoinRequest) GetShardOrigin() string {
 // JoinResponse tells the joining node how to start.
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Set if another node is joining, or if the node being replaced has not been unreachable for long enough. Retry after
-	// retry_after_ms. Only that field and reason are set with it.
-	Busy         bool   `protobuf:"varint,1,opt,name=busy,proto3" json:"busy,omitempty"`
-	RetryAfterMs int64  `protobuf:"varint,2,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
-	Reason       string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	ClusterId    string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Set if another node is joining, or if the node being replaced has not been unreachable for long enough. Only reason is set
+	// with it.
+	Busy      bool   `protobuf:"varint,1,opt,name=busy,proto3" json:"busy,omitempty"`
+	Reason    string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The initial cluster for etcd, as name=url,name=url. Empty if the node should run without being an etcd member.
 	InitialCluster string    `protobuf:"bytes,5,opt,name=initial_cluster,json=initialCluster,proto3" json:"initial_cluster,omitempty"`
 	Members        []*Member `protobuf:"bytes,6,rep,name=members,proto3" json:"members,omitempty"`
@@ -680,13 +603,6 @@ func (x *JoinResponse) GetBusy() bool {
 	return false
 }
 
-func (x *JoinResponse) GetRetryAfterMs() int64 {
-	if x != nil {
-		return x.RetryAfterMs
-	}
-	return 0
-}
-
 func (x *JoinResponse) GetReason() string {
 	if x != nil {
 		return x.Reason
@@ -720,9 +636,7 @@ type ProposeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The target store. A node with a different store, which may have taken over the target's address, rejects the
 	// request.
-	Store string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	// The caller's store.
-	From     string          `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	Store    string          `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
 	Commands []*ShardCommand `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
 	// The commands may wait for the leader's next tick, to share its commit.
 	CanWait       bool `protobuf:"varint,4,opt,name=can_wait,json=canWait,proto3" json:"can_wait,omitempty"`
@@ -763,13 +677,6 @@ func (*ProposeRequest) Descriptor() ([]byte, []int) {
 func (x *ProposeRequest) GetStore() string {
 	if x != nil {
 		return x.Store
-	}
-	return ""
-}
-
-func (x *ProposeRequest) GetFrom() string {
-	if x != nil {
-		return x.From
 	}
 	return ""
 }
@@ -1618,9 +1525,8 @@ func (x *PollResponse) GetInDoubt() bool {
 // HeldRequest names a claim.
 type HeldRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The target store and the caller's store.
+	// The target store.
 	Store         string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From          string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	ClaimId       string `protobuf:"bytes,3,opt,name=claim_id,json=claimId,proto3" json:"claim_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1659,13 +1565,6 @@ func (*HeldRequest) Descriptor() ([]byte, []int) {
 func (x *HeldRequest) GetStore() string {
 	if x != nil {
 		return x.Store
-	}
-	return ""
-}
-
-func (x *HeldRequest) GetFrom() string {
-	if x != nil {
-		return x.From
 	}
 	return ""
 }
@@ -1734,9 +1633,8 @@ func (x *HeldResponse) GetShards() []uint32 {
 // ReleaseRequest lists the leases to release.
 type ReleaseRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The target store and the caller's store.
+	// The target store.
 	Store         string      `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From          string      `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Leases        []*LeaseRef `protobuf:"bytes,3,rep,name=leases,proto3" json:"leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1775,13 +1673,6 @@ func (*ReleaseRequest) Descriptor() ([]byte, []int) {
 func (x *ReleaseRequest) GetStore() string {
 	if x != nil {
 		return x.Store
-	}
-	return ""
-}
-
-func (x *ReleaseRequest) GetFrom() string {
-	if x != nil {
-		return x.From
 	}
 	return ""
 }
@@ -2044,9 +1935,8 @@ func (*RowsRequest_Scan) isRowsRequest_Question() {}
 // RowsOpen selects the shard to read.
 type RowsOpen struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The target store and the caller's store.
+	// The target store.
 	Store string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From  string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Shard uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
 	// Allow a snapshot that lacks writes acknowledged before the call.
 	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
@@ -2087,13 +1977,6 @@ func (*RowsOpen) Descriptor() ([]byte, []int) {
 func (x *RowsOpen) GetStore() string {
 	if x != nil {
 		return x.Store
-	}
-	return ""
-}
-
-func (x *RowsOpen) GetFrom() string {
-	if x != nil {
-		return x.From
 	}
 	return ""
 }
@@ -2294,9 +2177,8 @@ func (x *Row) GetValue() []byte {
 // TransferRequest lists leaderships to transfer concurrently.
 type TransferRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The target store and the caller's store.
+	// The target store.
 	Store         string      `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From          string      `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Handovers     []*Handover `protobuf:"bytes,3,rep,name=handovers,proto3" json:"handovers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2335,13 +2217,6 @@ func (*TransferRequest) Descriptor() ([]byte, []int) {
 func (x *TransferRequest) GetStore() string {
 	if x != nil {
 		return x.Store
-	}
-	return ""
-}
-
-func (x *TransferRequest) GetFrom() string {
-	if x != nil {
-		return x.From
 	}
 	return ""
 }
@@ -2974,11 +2849,6 @@ type NodeStatus struct {
 	StartedMs int64                  `protobuf:"varint,6,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	Ready     bool                   `protobuf:"varint,7,opt,name=ready,proto3" json:"ready,omitempty"`
 	ClockOk   bool                   `protobuf:"varint,8,opt,name=clock_ok,json=clockOk,proto3" json:"clock_ok,omitempty"`
-	Boot      uint64                 `protobuf:"varint,9,opt,name=boot,proto3" json:"boot,omitempty"`
-	// The highest level of the state machine that the binary supports.
-	Level uint32 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"`
-	// The node's disciplined clock when the response was built.
-	NowMs int64 `protobuf:"varint,11,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`
 	// Whether the node is a voting member of etcd.
 	EtcdVoter bool `protobuf:"varint,12,opt,name=etcd_voter,json=etcdVoter,proto3" json:"etcd_voter,omitempty"`
 	// Whether the node is a learner in etcd.
@@ -3081,27 +2951,6 @@ func (x *NodeStatus) GetClockOk() bool {
 		return x.ClockOk
 	}
 	return false
-}
-
-func (x *NodeStatus) GetBoot() uint64 {
-	if x != nil {
-		return x.Boot
-	}
-	return 0
-}
-
-func (x *NodeStatus) GetLevel() uint32 {
-	if x != nil {
-		return x.Level
-	}
-	return 0
-}
-
-func (x *NodeStatus) GetNowMs() int64 {
-	if x != nil {
-		return x.NowMs
-	}
-	return 0
 }
 
 func (x *NodeStatus) GetEtcdVoter() bool {
@@ -3232,13 +3081,7 @@ type ShardStatus struct {
 	Dead            uint64                 `protobuf:"varint,13,opt,name=dead,proto3" json:"dead,omitempty"`
 	Held            uint64                 `protobuf:"varint,14,opt,name=held,proto3" json:"held,omitempty"`
 	OldestWaitingMs int64                  `protobuf:"varint,15,opt,name=oldest_waiting_ms,json=oldestWaitingMs,proto3" json:"oldest_waiting_ms,omitempty"`
-	// This replica's id in the group.
-	ReplicaId  uint64 `protobuf:"varint,16,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Committed  uint64 `protobuf:"varint,17,opt,name=committed,proto3" json:"committed,omitempty"`
-	LastIndex  uint64 `protobuf:"varint,18,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
-	Generation uint64 `protobuf:"varint,19,opt,name=generation,proto3" json:"generation,omitempty"`
-	Level      uint32 `protobuf:"varint,20,opt,name=level,proto3" json:"level,omitempty"`
-	ClockMs    int64  `protobuf:"varint,21,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
+	Committed       uint64                 `protobuf:"varint,17,opt,name=committed,proto3" json:"committed,omitempty"`
 	// Set on the leader: the progress of each other replica.
 	Progress      []*ReplicaProgress `protobuf:"bytes,22,rep,name=progress,proto3" json:"progress,omitempty"`
 	LearnerStores []string           `protobuf:"bytes,23,rep,name=learner_stores,json=learnerStores,proto3" json:"learner_stores,omitempty"`
@@ -3388,44 +3231,9 @@ func (x *ShardStatus) GetOldestWaitingMs() int64 {
 	return 0
 }
 
-func (x *ShardStatus) GetReplicaId() uint64 {
-	if x != nil {
-		return x.ReplicaId
-	}
-	return 0
-}
-
 func (x *ShardStatus) GetCommitted() uint64 {
 	if x != nil {
 		return x.Committed
-	}
-	return 0
-}
-
-func (x *ShardStatus) GetLastIndex() uint64 {
-	if x != nil {
-		return x.LastIndex
-	}
-	return 0
-}
-
-func (x *ShardStatus) GetGeneration() uint64 {
-	if x != nil {
-		return x.Generation
-	}
-	return 0
-}
-
-func (x *ShardStatus) GetLevel() uint32 {
-	if x != nil {
-		return x.Level
-	}
-	return 0
-}
-
-func (x *ShardStatus) GetClockMs() int64 {
-	if x != nil {
-		return x.ClockMs
 	}
 	return 0
 }
@@ -3871,16 +3679,10 @@ func (x *Alarm) GetSinceMs() int64 {
 
 // PeerStatus describes this node's connection to another node.
 type PeerStatus struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Store     string                 `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	Connected bool                   `protobuf:"varint,2,opt,name=connected,proto3" json:"connected,omitempty"`
-	SilentMs  int64                  `protobuf:"varint,3,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
-	Suspect   bool                   `protobuf:"varint,4,opt,name=suspect,proto3" json:"suspect,omitempty"`
-	// The peer's disciplined clock minus this node's. Valid only if clock_known is set.
-	ClockOffsetMs int64 `protobuf:"varint,5,opt,name=clock_offset_ms,json=clockOffsetMs,proto3" json:"clock_offset_ms,omitempty"`
-	// Whether the circuit breaker is open, so that calls to the peer fail immediately.
-	BreakerOpen   bool `protobuf:"varint,6,opt,name=breaker_open,json=breakerOpen,proto3" json:"breaker_open,omitempty"`
-	ClockKnown    bool `protobuf:"varint,7,opt,name=clock_known,json=clockKnown,proto3" json:"clock_known,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         string                 `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
+	Connected     bool                   `protobuf:"varint,2,opt,name=connected,proto3" json:"connected,omitempty"`
+	SilentMs      int64                  `protobuf:"varint,3,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3936,40 +3738,11 @@ func (x *PeerStatus) GetSilentMs() int64 {
 	return 0
 }
 
-func (x *PeerStatus) GetSuspect() bool {
-	if x != nil {
-		return x.Suspect
-	}
-	return false
-}
-
-func (x *PeerStatus) GetClockOffsetMs() int64 {
-	if x != nil {
-		return x.ClockOffsetMs
-	}
-	return 0
-}
-
-func (x *PeerStatus) GetBreakerOpen() bool {
-	if x != nil {
-		return x.BreakerOpen
-	}
-	return false
-}
-
-func (x *PeerStatus) GetClockKnown() bool {
-	if x != nil {
-		return x.ClockKnown
-	}
-	return false
-}
-
 // VerificationRequest names a verification.
 type VerificationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The target store and the caller's store.
+	// The target store.
 	Store string `protobuf:"bytes,1,opt,name=store,proto3" json:"store,omitempty"`
-	From  string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	Shard uint32 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
 	// The command's id.
 	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
@@ -4010,13 +3783,6 @@ func (*VerificationRequest) Descriptor() ([]byte, []int) {
 func (x *VerificationRequest) GetStore() string {
 	if x != nil {
 		return x.Store
-	}
-	return ""
-}
-
-func (x *VerificationRequest) GetFrom() string {
-	if x != nil {
-		return x.From
 	}
 	return ""
 }
@@ -4319,14 +4085,11 @@ var File_carillon_cluster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a$carillon/cluster/v1/throughput.proto\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/journal.proto\x1a!carillon/storage/v1/records.proto\x1a\"carillon/storage/v1/undelete.proto\"z\n" +
-	"\fProbeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"!carillon/cluster/v1/cluster.proto\x12\x13carillon.cluster.v1\x1a$carillon/cluster/v1/throughput.proto\x1a\"carillon/storage/v1/commands.proto\x1a!carillon/storage/v1/journal.proto\x1a!carillon/storage/v1/records.proto\x1a\"carillon/storage/v1/undelete.proto\"S\n" +
+	"\fProbeRequest\x12\x1d\n" +
 	"\n" +
-	"store_uuid\x18\x02 \x01(\tR\tstoreUuid\x12\x1d\n" +
-	"\n" +
-	"peers_hash\x18\x03 \x01(\tR\tpeersHash\x12\x18\n" +
-	"\aaddress\x18\x04 \x01(\tR\aaddress\"\xc6\x03\n" +
+	"store_uuid\x18\x02 \x01(\tR\tstoreUuid\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddressJ\x04\b\x01\x10\x02J\x04\b\x03\x10\x04\"\xf5\x02\n" +
 	"\rProbeResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -4334,10 +4097,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12\x1d\n" +
 	"\n" +
-	"peers_hash\x18\x04 \x01(\tR\tpeersHash\x12\x16\n" +
-	"\x06formed\x18\x05 \x01(\bR\x06formed\x125\n" +
-	"\amembers\x18\x06 \x03(\v2\x1b.carillon.cluster.v1.MemberR\amembers\x12\x12\n" +
-	"\x04boot\x18\a \x01(\x04R\x04boot\x12\x18\n" +
+	"peers_hash\x18\x04 \x01(\tR\tpeersHash\x12\x18\n" +
 	"\aversion\x18\b \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\t \x01(\rR\x05level\x12\x18\n" +
 	"\aaddress\x18\n" +
@@ -4346,34 +4106,27 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\ahistory\x18\f \x01(\fR\ahistory\x12\x1b\n" +
 	"\tasker_run\x18\r \x01(\fR\baskerRun\x12(\n" +
 	"\x10asker_running_at\x18\x0e \x01(\tR\x0easkerRunningAt\x12\x1d\n" +
-	"\tencrypted\x18\x96\x01 \x01(\bR\tencrypted\"\x80\x01\n" +
-	"\x06Member\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\x12\x19\n" +
-	"\bpeer_url\x18\x03 \x01(\tR\apeerUrl\x12\x18\n" +
-	"\alearner\x18\x04 \x01(\bR\alearner\x12\x1d\n" +
-	"\n" +
-	"store_uuid\x18\x05 \x01(\tR\tstoreUuid\"\x9a\x01\n" +
+	"\tencrypted\x18\x96\x01 \x01(\bR\tencryptedJ\x04\b\x05\x10\x06J\x04\b\x06\x10\aJ\x04\b\a\x10\b\";\n" +
+	"\x06Member\x12\x19\n" +
+	"\bpeer_url\x18\x03 \x01(\tR\apeerUrlJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06\"\x9a\x01\n" +
 	"\vJoinRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"store_uuid\x18\x02 \x01(\tR\tstoreUuid\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tpassed_on\x18\x04 \x01(\bR\bpassedOn\x12!\n" +
-	"\fshard_origin\x18\x05 \x01(\tR\vshardOrigin\"\xdf\x01\n" +
+	"\fshard_origin\x18\x05 \x01(\tR\vshardOrigin\"\xbf\x01\n" +
 	"\fJoinResponse\x12\x12\n" +
-	"\x04busy\x18\x01 \x01(\bR\x04busy\x12$\n" +
-	"\x0eretry_after_ms\x18\x02 \x01(\x03R\fretryAfterMs\x12\x16\n" +
+	"\x04busy\x18\x01 \x01(\bR\x04busy\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12'\n" +
 	"\x0finitial_cluster\x18\x05 \x01(\tR\x0einitialCluster\x125\n" +
-	"\amembers\x18\x06 \x03(\v2\x1b.carillon.cluster.v1.MemberR\amembers\"\x94\x01\n" +
+	"\amembers\x18\x06 \x03(\v2\x1b.carillon.cluster.v1.MemberR\amembersJ\x04\b\x02\x10\x03\"\x86\x01\n" +
 	"\x0eProposeRequest\x12\x14\n" +
-	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\tR\x04from\x12=\n" +
+	"\x05store\x18\x01 \x01(\tR\x05store\x12=\n" +
 	"\bcommands\x18\x03 \x03(\v2!.carillon.cluster.v1.ShardCommandR\bcommands\x12\x19\n" +
-	"\bcan_wait\x18\x04 \x01(\bR\acanWait\"\\\n" +
+	"\bcan_wait\x18\x04 \x01(\bR\acanWaitJ\x04\b\x02\x10\x03\"\\\n" +
 	"\fShardCommand\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x126\n" +
 	"\acommand\x18\x02 \x01(\v2\x1c.carillon.storage.v1.CommandR\acommand\"K\n" +
@@ -4452,20 +4205,18 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +
 	"executions\x12\x12\n" +
 	"\x04more\x18\x02 \x03(\tR\x04more\x12\x19\n" +
-	"\bin_doubt\x18\x03 \x01(\bR\ainDoubt\"X\n" +
+	"\bin_doubt\x18\x03 \x01(\bR\ainDoubt\"J\n" +
 	"\vHeldRequest\x12\x14\n" +
-	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
-	"\bclaim_id\x18\x03 \x01(\tR\aclaimIdJ\x04\b\x04\x10\x05\"f\n" +
+	"\x05store\x18\x01 \x01(\tR\x05store\x12\x19\n" +
+	"\bclaim_id\x18\x03 \x01(\tR\aclaimIdJ\x04\b\x02\x10\x03J\x04\b\x04\x10\x05\"f\n" +
 	"\fHeldResponse\x12>\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x1e.carillon.storage.v1.ExecutionR\n" +
 	"executions\x12\x16\n" +
-	"\x06shards\x18\x02 \x03(\rR\x06shards\"q\n" +
+	"\x06shards\x18\x02 \x03(\rR\x06shards\"c\n" +
 	"\x0eReleaseRequest\x12\x14\n" +
-	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\tR\x04from\x125\n" +
-	"\x06leases\x18\x03 \x03(\v2\x1d.carillon.cluster.v1.LeaseRefR\x06leases\"\xa5\x02\n" +
+	"\x05store\x18\x01 \x01(\tR\x05store\x125\n" +
+	"\x06leases\x18\x03 \x03(\v2\x1d.carillon.cluster.v1.LeaseRefR\x06leasesJ\x04\b\x02\x10\x03\"\xa5\x02\n" +
 	"\bLeaseRef\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x02 \x01(\tR\x05jobId\x12 \n" +
@@ -4483,12 +4234,11 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x03get\x18\x02 \x01(\fH\x00R\x03get\x123\n" +
 	"\x04scan\x18\x03 \x01(\v2\x1d.carillon.cluster.v1.RowsScanH\x00R\x04scanB\n" +
 	"\n" +
-	"\bquestion\"`\n" +
+	"\bquestion\"R\n" +
 	"\bRowsOpen\x12\x14\n" +
-	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\tR\x04from\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\tR\x05store\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"D\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05staleJ\x04\b\x02\x10\x03\"D\n" +
 	"\bRowsScan\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x10\n" +
@@ -4500,11 +4250,10 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\r_staleness_ns\"-\n" +
 	"\x03Row\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value\"x\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"j\n" +
 	"\x0fTransferRequest\x12\x14\n" +
-	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\tR\x04from\x12;\n" +
-	"\thandovers\x18\x03 \x03(\v2\x1d.carillon.cluster.v1.HandoverR\thandovers\";\n" +
+	"\x05store\x18\x01 \x01(\tR\x05store\x12;\n" +
+	"\thandovers\x18\x03 \x03(\v2\x1d.carillon.cluster.v1.HandoverR\thandoversJ\x04\b\x02\x10\x03\";\n" +
 	"\bHandover\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x19\n" +
 	"\bto_store\x18\x02 \x01(\tR\atoStore\",\n" +
@@ -4557,7 +4306,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12!\n" +
 	"\ffairness_key\x18\x03 \x01(\tR\vfairnessKey\x12\x18\n" +
 	"\astarted\x18\x04 \x01(\x03R\astarted\x12\x14\n" +
-	"\x05ready\x18\x05 \x01(\x03R\x05ready\"\x97\x04\n" +
+	"\x05ready\x18\x05 \x01(\x03R\x05ready\"\xe8\x03\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -4568,11 +4317,7 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"started_ms\x18\x06 \x01(\x03R\tstartedMs\x12\x14\n" +
 	"\x05ready\x18\a \x01(\bR\x05ready\x12\x19\n" +
-	"\bclock_ok\x18\b \x01(\bR\aclockOk\x12\x12\n" +
-	"\x04boot\x18\t \x01(\x04R\x04boot\x12\x14\n" +
-	"\x05level\x18\n" +
-	" \x01(\rR\x05level\x12\x15\n" +
-	"\x06now_ms\x18\v \x01(\x03R\x05nowMs\x12\x1d\n" +
+	"\bclock_ok\x18\b \x01(\bR\aclockOk\x12\x1d\n" +
 	"\n" +
 	"etcd_voter\x18\f \x01(\bR\tetcdVoter\x12!\n" +
 	"\fetcd_learner\x18\r \x01(\bR\vetcdLearner\x12\x1e\n" +
@@ -4582,13 +4327,15 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\rclock_virtual\x18\x0f \x01(\bR\fclockVirtual\x12!\n" +
 	"\fzone_version\x18\x14 \x01(\tR\vzoneVersion\x12&\n" +
 	"\x0fzone_data_stale\x18\x15 \x01(\bR\rzoneDataStale\x128\n" +
-	"\x06behind\x18\x16 \x01(\v2 .carillon.cluster.v1.NodeBacklogR\x06behind\"\x89\x01\n" +
+	"\x06behind\x18\x16 \x01(\v2 .carillon.cluster.v1.NodeBacklogR\x06behindJ\x04\b\t\x10\n" +
+	"J\x04\b\n" +
+	"\x10\vJ\x04\b\v\x10\f\"\x89\x01\n" +
 	"\vNodeBacklog\x12\x12\n" +
 	"\x04jobs\x18\x01 \x01(\x04R\x04jobs\x12\x1f\n" +
 	"\vlateness_ms\x18\x02 \x01(\x03R\n" +
 	"latenessMs\x12/\n" +
 	"\x11growth_per_second\x18\x03 \x01(\x03H\x00R\x0fgrowthPerSecond\x88\x01\x01B\x14\n" +
-	"\x12_growth_per_second\"\x86\a\n" +
+	"\x12_growth_per_second\"\x95\x06\n" +
 	"\vShardStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12!\n" +
 	"\fleader_store\x18\x02 \x01(\tR\vleaderStore\x12%\n" +
@@ -4605,24 +4352,15 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\bretrying\x18\f \x01(\x04R\bretrying\x12\x12\n" +
 	"\x04dead\x18\r \x01(\x04R\x04dead\x12\x12\n" +
 	"\x04held\x18\x0e \x01(\x04R\x04held\x12*\n" +
-	"\x11oldest_waiting_ms\x18\x0f \x01(\x03R\x0foldestWaitingMs\x12\x1d\n" +
-	"\n" +
-	"replica_id\x18\x10 \x01(\x04R\treplicaId\x12\x1c\n" +
-	"\tcommitted\x18\x11 \x01(\x04R\tcommitted\x12\x1d\n" +
-	"\n" +
-	"last_index\x18\x12 \x01(\x04R\tlastIndex\x12\x1e\n" +
-	"\n" +
-	"generation\x18\x13 \x01(\x04R\n" +
-	"generation\x12\x14\n" +
-	"\x05level\x18\x14 \x01(\rR\x05level\x12\x19\n" +
-	"\bclock_ms\x18\x15 \x01(\x03R\aclockMs\x12@\n" +
+	"\x11oldest_waiting_ms\x18\x0f \x01(\x03R\x0foldestWaitingMs\x12\x1c\n" +
+	"\tcommitted\x18\x11 \x01(\x04R\tcommitted\x12@\n" +
 	"\bprogress\x18\x16 \x03(\v2$.carillon.cluster.v1.ReplicaProgressR\bprogress\x12%\n" +
 	"\x0elearner_stores\x18\x17 \x03(\tR\rlearnerStores\x12;\n" +
 	"\atenants\x18\x18 \x01(\v2!.carillon.cluster.v1.ShardTenantsR\atenants\x12\x18\n" +
 	"\ablocked\x18\x19 \x01(\x04R\ablocked\x12+\n" +
 	"\x11running_workflows\x18\x1a \x01(\x04R\x10runningWorkflows\x12+\n" +
 	"\x11stalled_sequences\x18\x1b \x01(\x04R\x10stalledSequences\x12\x1c\n" +
-	"\tsuspended\x18\x1c \x01(\x04R\tsuspended\"Y\n" +
+	"\tsuspended\x18\x1c \x01(\x04R\tsuspendedJ\x04\b\x10\x10\x11J\x04\b\x12\x10\x13J\x04\b\x13\x10\x14J\x04\b\x14\x10\x15J\x04\b\x15\x10\x16\"Y\n" +
 	"\fShardTenants\x125\n" +
 	"\x05loads\x18\x01 \x03(\v2\x1f.carillon.cluster.v1.TenantLoadR\x05loads\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"L\n" +
@@ -4650,22 +4388,16 @@ const file_carillon_cluster_v1_cluster_proto_rawDesc = "" +
 	"\x05Alarm\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x19\n" +
-	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\"\xe3\x01\n" +
+	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\"u\n" +
 	"\n" +
 	"PeerStatus\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\tR\x05store\x12\x1c\n" +
 	"\tconnected\x18\x02 \x01(\bR\tconnected\x12\x1b\n" +
-	"\tsilent_ms\x18\x03 \x01(\x03R\bsilentMs\x12\x18\n" +
-	"\asuspect\x18\x04 \x01(\bR\asuspect\x12&\n" +
-	"\x0fclock_offset_ms\x18\x05 \x01(\x03R\rclockOffsetMs\x12!\n" +
-	"\fbreaker_open\x18\x06 \x01(\bR\vbreakerOpen\x12\x1f\n" +
-	"\vclock_known\x18\a \x01(\bR\n" +
-	"clockKnown\"e\n" +
+	"\tsilent_ms\x18\x03 \x01(\x03R\bsilentMsJ\x04\b\x04\x10\x05J\x04\b\x05\x10\x06J\x04\b\x06\x10\aJ\x04\b\a\x10\b\"W\n" +
 	"\x13VerificationRequest\x12\x14\n" +
-	"\x05store\x18\x01 \x01(\tR\x05store\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\tR\x04from\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\tR\x05store\x12\x14\n" +
 	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x0e\n" +
-	"\x02id\x18\x04 \x01(\tR\x02id\"\xc9\x02\n" +
+	"\x02id\x18\x04 \x01(\tR\x02idJ\x04\b\x02\x10\x03\"\xc9\x02\n" +
 	"\x14VerificationResponse\x12<\n" +
 	"\x05state\x18\x01 \x01(\x0e2&.carillon.cluster.v1.VerificationStateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x14\n" +
@@ -4820,84 +4552,83 @@ var file_carillon_cluster_v1_cluster_proto_goTypes = []any{
 	(*v1.Usage)(nil),             // 70: carillon.storage.v1.Usage
 }
 var file_carillon_cluster_v1_cluster_proto_depIdxs = []int32{
-	5,  // 0: carillon.cluster.v1.ProbeResponse.members:type_name -> carillon.cluster.v1.Member
-	5,  // 1: carillon.cluster.v1.JoinResponse.members:type_name -> carillon.cluster.v1.Member
-	9,  // 2: carillon.cluster.v1.ProposeRequest.commands:type_name -> carillon.cluster.v1.ShardCommand
-	53, // 3: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
-	11, // 4: carillon.cluster.v1.ProposeResponse.outcomes:type_name -> carillon.cluster.v1.Outcome
-	12, // 5: carillon.cluster.v1.Outcome.result:type_name -> carillon.cluster.v1.Result
-	15, // 6: carillon.cluster.v1.Outcome.failure:type_name -> carillon.cluster.v1.Failure
-	14, // 7: carillon.cluster.v1.Result.refusal:type_name -> carillon.cluster.v1.Refusal
-	54, // 8: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
-	13, // 9: carillon.cluster.v1.Result.items:type_name -> carillon.cluster.v1.Item
-	55, // 10: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
-	56, // 11: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
-	57, // 12: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
-	14, // 13: carillon.cluster.v1.Item.refusal:type_name -> carillon.cluster.v1.Refusal
-	58, // 14: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
-	59, // 15: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
-	60, // 16: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
-	61, // 17: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
-	62, // 18: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
-	63, // 19: carillon.cluster.v1.Item.notes:type_name -> carillon.storage.v1.RequeueNotes
-	64, // 20: carillon.cluster.v1.Item.entry:type_name -> carillon.storage.v1.JournalEntry
-	65, // 21: carillon.cluster.v1.Item.journal:type_name -> carillon.storage.v1.JournalStatus
-	0,  // 22: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
-	1,  // 23: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
-	52, // 24: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
-	55, // 25: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
-	55, // 26: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
-	21, // 27: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
-	66, // 28: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
-	24, // 29: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
-	25, // 30: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
-	27, // 31: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
-	29, // 32: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
-	67, // 33: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
-	38, // 34: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
-	40, // 35: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
-	46, // 36: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
-	47, // 37: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
-	36, // 38: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
-	34, // 39: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
-	68, // 40: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
-	33, // 41: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
-	35, // 42: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
-	37, // 43: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
-	39, // 44: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
-	45, // 45: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
-	41, // 46: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
-	42, // 47: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
-	44, // 48: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
-	69, // 49: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
-	70, // 50: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
-	2,  // 51: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
-	51, // 52: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
-	3,  // 53: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
-	6,  // 54: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
-	8,  // 55: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
-	16, // 56: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
-	18, // 57: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
-	20, // 58: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
-	23, // 59: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
-	28, // 60: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
-	48, // 61: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
-	31, // 62: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
-	4,  // 63: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
-	7,  // 64: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
-	10, // 65: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
-	17, // 66: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
-	19, // 67: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
-	22, // 68: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
-	26, // 69: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
-	30, // 70: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
-	49, // 71: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
-	32, // 72: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
-	63, // [63:73] is the sub-list for method output_type
-	53, // [53:63] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	5,  // 0: carillon.cluster.v1.JoinResponse.members:type_name -> carillon.cluster.v1.Member
+	9,  // 1: carillon.cluster.v1.ProposeRequest.commands:type_name -> carillon.cluster.v1.ShardCommand
+	53, // 2: carillon.cluster.v1.ShardCommand.command:type_name -> carillon.storage.v1.Command
+	11, // 3: carillon.cluster.v1.ProposeResponse.outcomes:type_name -> carillon.cluster.v1.Outcome
+	12, // 4: carillon.cluster.v1.Outcome.result:type_name -> carillon.cluster.v1.Result
+	15, // 5: carillon.cluster.v1.Outcome.failure:type_name -> carillon.cluster.v1.Failure
+	14, // 6: carillon.cluster.v1.Result.refusal:type_name -> carillon.cluster.v1.Refusal
+	54, // 7: carillon.cluster.v1.Result.job:type_name -> carillon.storage.v1.Job
+	13, // 8: carillon.cluster.v1.Result.items:type_name -> carillon.cluster.v1.Item
+	55, // 9: carillon.cluster.v1.Result.leases:type_name -> carillon.storage.v1.Execution
+	56, // 10: carillon.cluster.v1.Result.task:type_name -> carillon.storage.v1.Task
+	57, // 11: carillon.cluster.v1.Result.put:type_name -> carillon.storage.v1.PutOutcome
+	14, // 12: carillon.cluster.v1.Item.refusal:type_name -> carillon.cluster.v1.Refusal
+	58, // 13: carillon.cluster.v1.Item.state:type_name -> carillon.storage.v1.ExecutionState
+	59, // 14: carillon.cluster.v1.Item.grants:type_name -> carillon.storage.v1.Grants
+	60, // 15: carillon.cluster.v1.Item.taken:type_name -> carillon.storage.v1.PermitsTaken
+	61, // 16: carillon.cluster.v1.Item.create:type_name -> carillon.storage.v1.CreateOutcome
+	62, // 17: carillon.cluster.v1.Item.undeleted:type_name -> carillon.storage.v1.UndeleteResult
+	63, // 18: carillon.cluster.v1.Item.notes:type_name -> carillon.storage.v1.RequeueNotes
+	64, // 19: carillon.cluster.v1.Item.entry:type_name -> carillon.storage.v1.JournalEntry
+	65, // 20: carillon.cluster.v1.Item.journal:type_name -> carillon.storage.v1.JournalStatus
+	0,  // 21: carillon.cluster.v1.Refusal.code:type_name -> carillon.cluster.v1.RefusalCode
+	1,  // 22: carillon.cluster.v1.Failure.kind:type_name -> carillon.cluster.v1.FailureKind
+	52, // 23: carillon.cluster.v1.PollRequest.weights:type_name -> carillon.cluster.v1.PollRequest.WeightsEntry
+	55, // 24: carillon.cluster.v1.PollResponse.executions:type_name -> carillon.storage.v1.Execution
+	55, // 25: carillon.cluster.v1.HeldResponse.executions:type_name -> carillon.storage.v1.Execution
+	21, // 26: carillon.cluster.v1.ReleaseRequest.leases:type_name -> carillon.cluster.v1.LeaseRef
+	66, // 27: carillon.cluster.v1.LeaseRef.kind:type_name -> carillon.storage.v1.ExecutionKind
+	24, // 28: carillon.cluster.v1.RowsRequest.open:type_name -> carillon.cluster.v1.RowsOpen
+	25, // 29: carillon.cluster.v1.RowsRequest.scan:type_name -> carillon.cluster.v1.RowsScan
+	27, // 30: carillon.cluster.v1.RowsResponse.rows:type_name -> carillon.cluster.v1.Row
+	29, // 31: carillon.cluster.v1.TransferRequest.handovers:type_name -> carillon.cluster.v1.Handover
+	67, // 32: carillon.cluster.v1.NodeStatusRequest.throughput:type_name -> carillon.cluster.v1.ThroughputQuery
+	38, // 33: carillon.cluster.v1.NodeStatusResponse.node:type_name -> carillon.cluster.v1.NodeStatus
+	40, // 34: carillon.cluster.v1.NodeStatusResponse.shards:type_name -> carillon.cluster.v1.ShardStatus
+	46, // 35: carillon.cluster.v1.NodeStatusResponse.alarms:type_name -> carillon.cluster.v1.Alarm
+	47, // 36: carillon.cluster.v1.NodeStatusResponse.peers:type_name -> carillon.cluster.v1.PeerStatus
+	36, // 37: carillon.cluster.v1.NodeStatusResponse.loads:type_name -> carillon.cluster.v1.Loads
+	34, // 38: carillon.cluster.v1.NodeStatusResponse.workers:type_name -> carillon.cluster.v1.Workers
+	68, // 39: carillon.cluster.v1.NodeStatusResponse.throughput:type_name -> carillon.cluster.v1.Throughput
+	33, // 40: carillon.cluster.v1.NodeStatusResponse.connectors:type_name -> carillon.cluster.v1.ConnectorStatus
+	35, // 41: carillon.cluster.v1.Workers.contacts:type_name -> carillon.cluster.v1.WorkerContact
+	37, // 42: carillon.cluster.v1.Loads.parties:type_name -> carillon.cluster.v1.PartyLoad
+	39, // 43: carillon.cluster.v1.NodeStatus.behind:type_name -> carillon.cluster.v1.NodeBacklog
+	45, // 44: carillon.cluster.v1.ShardStatus.progress:type_name -> carillon.cluster.v1.ReplicaProgress
+	41, // 45: carillon.cluster.v1.ShardStatus.tenants:type_name -> carillon.cluster.v1.ShardTenants
+	42, // 46: carillon.cluster.v1.ShardTenants.loads:type_name -> carillon.cluster.v1.TenantLoad
+	44, // 47: carillon.cluster.v1.MeteredTenants.tenants:type_name -> carillon.cluster.v1.MeteredTenant
+	69, // 48: carillon.cluster.v1.MeteredTenant.quota:type_name -> carillon.storage.v1.Quota
+	70, // 49: carillon.cluster.v1.MeteredTenant.usage:type_name -> carillon.storage.v1.Usage
+	2,  // 50: carillon.cluster.v1.VerificationResponse.state:type_name -> carillon.cluster.v1.VerificationState
+	51, // 51: carillon.cluster.v1.VerificationResponse.violations:type_name -> carillon.cluster.v1.Violation
+	3,  // 52: carillon.cluster.v1.NodeService.Probe:input_type -> carillon.cluster.v1.ProbeRequest
+	6,  // 53: carillon.cluster.v1.NodeService.Join:input_type -> carillon.cluster.v1.JoinRequest
+	8,  // 54: carillon.cluster.v1.NodeService.Propose:input_type -> carillon.cluster.v1.ProposeRequest
+	16, // 55: carillon.cluster.v1.NodeService.Poll:input_type -> carillon.cluster.v1.PollRequest
+	18, // 56: carillon.cluster.v1.NodeService.Held:input_type -> carillon.cluster.v1.HeldRequest
+	20, // 57: carillon.cluster.v1.NodeService.Release:input_type -> carillon.cluster.v1.ReleaseRequest
+	23, // 58: carillon.cluster.v1.NodeService.Rows:input_type -> carillon.cluster.v1.RowsRequest
+	28, // 59: carillon.cluster.v1.NodeService.Transfer:input_type -> carillon.cluster.v1.TransferRequest
+	48, // 60: carillon.cluster.v1.NodeService.Verification:input_type -> carillon.cluster.v1.VerificationRequest
+	31, // 61: carillon.cluster.v1.NodeService.NodeStatus:input_type -> carillon.cluster.v1.NodeStatusRequest
+	4,  // 62: carillon.cluster.v1.NodeService.Probe:output_type -> carillon.cluster.v1.ProbeResponse
+	7,  // 63: carillon.cluster.v1.NodeService.Join:output_type -> carillon.cluster.v1.JoinResponse
+	10, // 64: carillon.cluster.v1.NodeService.Propose:output_type -> carillon.cluster.v1.ProposeResponse
+	17, // 65: carillon.cluster.v1.NodeService.Poll:output_type -> carillon.cluster.v1.PollResponse
+	19, // 66: carillon.cluster.v1.NodeService.Held:output_type -> carillon.cluster.v1.HeldResponse
+	22, // 67: carillon.cluster.v1.NodeService.Release:output_type -> carillon.cluster.v1.ReleaseResponse
+	26, // 68: carillon.cluster.v1.NodeService.Rows:output_type -> carillon.cluster.v1.RowsResponse
+	30, // 69: carillon.cluster.v1.NodeService.Transfer:output_type -> carillon.cluster.v1.TransferResponse
+	49, // 70: carillon.cluster.v1.NodeService.Verification:output_type -> carillon.cluster.v1.VerificationResponse
+	32, // 71: carillon.cluster.v1.NodeService.NodeStatus:output_type -> carillon.cluster.v1.NodeStatusResponse
+	62, // [62:72] is the sub-list for method output_type
+	52, // [52:62] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_carillon_cluster_v1_cluster_proto_init() }

@@ -172,7 +172,8 @@ func TestInvalidUTF8InAJobFailsOnlyItsItemOfABatch(t *testing.T) {
 
 func TestAWorkersReportIsKeptDespiteInvalidUTF8(t *testing.T) {
 	s := newJobScene(t, fsm.MaxLevel)
-	workers := carillonv1connect.NewWorkerServiceClient(newAPI(t, s.b, Options{}).lenientClient())
+	a := newAPI(t, s.b, Options{})
+	workers := carillonv1connect.NewWorkerServiceClient(a.lenientClient())
 	failed := &carillonv1.Failed{Error: "a\xffb", ErrorType: "\xff", ErrorLocation: "\xff", NonRetryable: true}
 	line := func(n uint64) []*carillonv1.LogLine { return []*carillonv1.LogLine{{Number: n, Text: "c\xffd"}} }
 
@@ -193,7 +194,17 @@ func TestAWorkersReportIsKeptDespiteInvalidUTF8(t *testing.T) {
 		Id: cold.ExecutionId, LeaseToken: cold.LeaseToken, Logs: line(2), Outcome: &carillonv1.CompleteExecutionRequest_Failed{Failed: failed},
 	}))
 
-	for _, id := range []string{hot.ExecutionId, cold.ExecutionId} {
+	ids := []string{hot.ExecutionId, cold.ExecutionId}
+	for path, bad := range map[string]string{"/v1/workers/complete": "\xff", carillonv1connect.WorkerServiceCompleteProcedure: `\udcff`} {
+		lease := s.claimOne(&carillonv1.JobSpec{})
+		item := fmt.Sprintf(`{"executionId": %q, "leaseToken": %q, "failed": {"error": "a?b", "errorType": "?", "nonRetryable": true},
+			"logs": [{"number": 1, "text": "?"}, {"number": 2, "text": "c?d"}]}`, lease.ExecutionId, lease.LeaseToken)
+		a.want(a.do("POST", path, strings.ReplaceAll(`{"items": [`+item+`], "worker": "?"}`, "?", bad)), 400, "worker")
+		a.want(a.do("POST", path, strings.ReplaceAll(`{"items": [`+item+`]}`, "?", bad)), 200)
+		ids = append(ids, lease.ExecutionId)
+	}
+
+	for _, id := range ids {
 		if e := s.execution(id); e.State != carillonv1.ExecutionState_EXECUTION_STATE_DEAD || e.Error != "a\uFFFDb" {
 			t.Errorf("the execution is %v", e)
 		}

@@ -62,6 +62,7 @@ func (jsonCodec) Unmarshal(data []byte, message any) error {
 	if len(data) == 0 {
 		return errors.New("an empty body is not a JSON object; send {}")
 	}
+	data = repairReport(data)
 	if field, text := decodeJSON(data, m); text != "" {
 		// Connect puts no details into this error: the text has to name the field.
 		return errors.New(strings.TrimSpace(field + " " + text))

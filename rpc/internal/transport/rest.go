@@ -175,7 +175,7 @@ func (rt *route) decode(w http.ResponseWriter, r *http.Request, values []string,
 		if rt.body != nil {
 			into = m.Mutable(rt.body).Message().Interface()
 		}
-		if field, text := decodeREST(body, into); text != "" {
+		if field, text := decodeREST(repairReport(body), into); text != "" {
 			if rt.body != nil && field != "" {
 				field = string(rt.body.Name()) + "." + field
 			}

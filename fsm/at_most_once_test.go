@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -146,7 +147,7 @@ func TestARequeueThatARestoreContinuesLeavesAtMostOnceJobsAlone(t *testing.T) {
 }
 
 func TestAtMostOnceNeedsItsLevel(t *testing.T) {
-	r := durableShard{orderingShard{restoredShard{newRecorder(1, bound.AtMostOnceLevel-1), t}}}
+	r := durableShard{orderingShard{restoredShard{newRecorder(1, joboption.AtMostOnce.Level-1), t}}}
 	for _, template := range []*storagev1.Template{
 		{Queue: "q", AtMostOnce: true}, {Queue: "q", Steps: []*storagev1.Step{{Name: "charge", AtMostOnce: true}}},
 	} {

@@ -9,6 +9,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -44,8 +45,8 @@ func (r *recorder) create() *storagev1.CreateJob {
 			Retry:           &storagev1.RetryPolicy{MaxAttempts: uint32(r.rng.IntN(4)), MaxLost: uint32(r.rng.IntN(3)), FirstDelayMs: 2000, FactorThousandths: 1500, JitterThousandths: 300},
 		},
 	}
-	c.Template.AtMostOnce = r.hasJournals && r.m.Meta().Level >= bound.AtMostOnceLevel && c.Template.Priority == 4
-	if r.hasJournals && r.m.Meta().Level >= bound.CleanupTimeoutLevel {
+	c.Template.AtMostOnce = r.hasJournals && r.m.Meta().Level >= joboption.AtMostOnce.Level && c.Template.Priority == 4
+	if r.hasJournals && r.m.Meta().Level >= joboption.CleanupTimeout.Level {
 		c.Template.CleanupTimeoutMs = pick[int64](r, 0, 30_000, bound.HourMS)
 	}
 	switch r.rng.IntN(5) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -412,7 +413,7 @@ func TestUndeleteDoesNotReviveAnExecutionThatWasCancelledFirst(t *testing.T) {
 }
 
 func TestACleanupTimeoutNeedsItsLevel(t *testing.T) {
-	r := durableShard{orderingShard{restoredShard{newRecorder(1, bound.CleanupTimeoutLevel-1), t}}}
+	r := durableShard{orderingShard{restoredShard{newRecorder(1, joboption.CleanupTimeout.Level-1), t}}}
 	template := &storagev1.Template{Queue: "q", CleanupTimeoutMs: cleanupTimeoutMS}
 	create := &storagev1.CreateJob{Tenant: "t", JobId: "order", Hash: []byte{1}, Schedule: &storagev1.Schedule{}, Template: template}
 	r.expectRefusal(&storagev1.Command{CreateJobs: &storagev1.CreateJobs{Items: []*storagev1.CreateJob{create}}}, "level 5")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -50,7 +51,7 @@ func (m *modelTest) drawSettings() modelSettings {
 	if m.oneIn(3) {
 		s.maxAttempts, s.followsQueue = 5, m.level < bound.QueueRetryLevel || !m.oneIn(3)
 	}
-	s.atMostOnce = m.level >= bound.AtMostOnceLevel && m.oneIn(8)
+	s.atMostOnce = m.level >= joboption.AtMostOnce.Level && m.oneIn(8)
 	if m.hasChildren {
 		s.cleanupTimeout = choose[int64](m, 0, 20_000, 300_000)
 	}

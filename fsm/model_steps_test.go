@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -29,7 +30,7 @@ type modelStep struct {
 // drawSteps returns a valid workflow, whose steps are listed in any order.
 func (m *modelTest) drawSteps() (steps []*storagev1.Step) {
 	for _, name := range []string{"a", "ab", "b", "a-1", "c"}[:1+m.intN(5)] {
-		s := &storagev1.Step{Name: name, HasPriority: m.oneIn(3), Priority: 7, AtMostOnce: m.level >= bound.AtMostOnceLevel && m.oneIn(16)}
+		s := &storagev1.Step{Name: name, HasPriority: m.oneIn(3), Priority: 7, AtMostOnce: m.level >= joboption.AtMostOnce.Level && m.oneIn(16)}
 		for _, earlier := range steps {
 			if !m.oneIn(3) {
 				s.After = append(s.After, earlier.Name)

@@ -6,6 +6,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -27,6 +28,11 @@ type (
 // ValidSteps refuses a workflow that has a cycle, names an unknown step or exceeds a limit, as Apply would. The refusal's field is a
 // path such as "steps[2].after", and its message names the step.
 func ValidSteps(steps []*storagev1.Step) *Refusal { return spec.ValidSteps(steps) }
+
+// OptionAbove returns a job option of a higher level that t uses or that is among the names, or nil. t may be nil.
+func OptionAbove(level uint32, t *storagev1.Template, names []string) *joboption.Option {
+	return spec.OptionAbove(level, t, names)
+}
 
 // ParseStep reads the discriminator of an execution or an event of the kind STEP.
 func ParseStep(discriminator string) StepRef { return keys.ParseStep(discriminator) }

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/guard"
-	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
 
 func (s *scene) createQueueWithTimeout(name string, timeout time.Duration) (*carillonv1.CreateQueueResponse, error) {
@@ -22,14 +22,14 @@ func (s *scene) createQueueWithTimeout(name string, timeout time.Duration) (*car
 
 func TestAQueueStoresItsAttemptTimeout(t *testing.T) {
 	s := newScene(t, 1)
-	for name, timeout := range map[string]time.Duration{"min": limits.MinAttemptTimeout, "max": limits.MaxAttemptTimeout} {
+	for name, timeout := range map[string]time.Duration{"min": joboption.AttemptTimeout.Duration.Min, "max": joboption.AttemptTimeout.Duration.Max} {
 		for range 2 { // a retry gets the same response
 			if got := must(s.createQueueWithTimeout(name, timeout)).Queue.AttemptTimeout.AsDuration(); got != timeout {
 				t.Errorf("%v became %v", timeout, got)
 			}
 		}
 	}
-	for _, timeout := range []time.Duration{limits.MinAttemptTimeout - time.Millisecond, limits.MaxAttemptTimeout + time.Millisecond} {
+	for _, timeout := range []time.Duration{joboption.AttemptTimeout.Duration.Min - time.Millisecond, joboption.AttemptTimeout.Duration.Max + time.Millisecond} {
 		_, err := s.createQueueWithTimeout("bad", timeout)
 		wantCode(t, err, connect.CodeInvalidArgument)
 	}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/limits"
 )
@@ -34,12 +35,12 @@ func TestTimeLimitsAreCheckedAtTheirEdges(t *testing.T) {
 		timeout, elapsed time.Duration
 		valid            bool
 	}{
-		{limits.MinAttemptTimeout, limits.MinRetryElapsed, true},
-		{limits.MaxAttemptTimeout, limits.MaxRetryElapsed, true},
-		{limits.MinAttemptTimeout - time.Millisecond, limits.MinRetryElapsed, false},
-		{limits.MaxAttemptTimeout + time.Millisecond, limits.MinRetryElapsed, false},
-		{limits.MinAttemptTimeout, limits.MinRetryElapsed - time.Millisecond, false},
-		{limits.MinAttemptTimeout, limits.MaxRetryElapsed + time.Millisecond, false},
+		{joboption.AttemptTimeout.Duration.Min, limits.MinRetryElapsed, true},
+		{joboption.AttemptTimeout.Duration.Max, limits.MaxRetryElapsed, true},
+		{joboption.AttemptTimeout.Duration.Min - time.Millisecond, limits.MinRetryElapsed, false},
+		{joboption.AttemptTimeout.Duration.Max + time.Millisecond, limits.MinRetryElapsed, false},
+		{joboption.AttemptTimeout.Duration.Min, limits.MinRetryElapsed - time.Millisecond, false},
+		{joboption.AttemptTimeout.Duration.Min, limits.MaxRetryElapsed + time.Millisecond, false},
 	} {
 		_, err := s.CreateJob(t.Context(), &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{
 			AttemptTimeout: durationpb.New(c.timeout), Retry: &carillonv1.RetryPolicy{MaxElapsed: durationpb.New(c.elapsed)},

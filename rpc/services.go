@@ -103,7 +103,7 @@ func newServices(opts Options) *services {
 		audit:       &audit.Service{Reader: opts.AuditReader},
 		backups:     &backups.Service{Source: opts.Backups, Shards: source},
 		restores:    &restores.Service{Shards: shards, Clock: clock, Log: log, AwaitedNodes: opts.AwaitedNodes},
-		undeletes:   &undeletes.Service{Shards: shards, Tenants: opts.Tenants, Clock: clock},
+		undeletes:   &undeletes.Service{Level: level, Shards: shards, Tenants: opts.Tenants, Clock: clock},
 		reconciler:  &reconciliation.Service{Shards: source, Clock: clock, Calendar: opts.Calendar},
 		repairs:     &repairs.Service{Repairer: opts.Repairer},
 		splits:      &splits.Service{Splitter: opts.Splitter},

@@ -9,8 +9,10 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -24,7 +26,6 @@ const (
 	maxHeadersBytes  = 16 << 10
 	maxPairs         = 64
 	maxSteps         = 100
-	maxPriority      = 9
 	maxAttempts      = 1000
 
 	day  = 24 * time.Hour
@@ -50,10 +51,6 @@ func checkJob(job *carillonv1.JobSpec, maxPayload int) error {
 		checkText("fairness_key", job.FairnessKey, maxKeyBytes), checkText("sequence_key", job.SequenceKey, maxKeyBytes),
 		checkText("unique_key", job.UniqueKey, maxKeyBytes), checkText("debounce_key", job.DebounceKey, maxKeyBytes),
 		checkText("payload_ref", job.PayloadRef, 2<<10),
-		checkDuration("retention", job.Retention, time.Minute, year),
-		checkDuration("run_timeout", job.RunTimeout, time.Second, year),
-		checkDuration("cleanup_timeout", job.CleanupTimeout, time.Second, 30*day),
-		checkDuration("start_deadline", job.StartDeadline, time.Millisecond, year),
 		checkDuration("catch_up_window", job.CatchUpWindow, time.Millisecond, year),
 		checkDuration("debounce_max_wait", job.DebounceMaxWait, time.Second, year),
 		checkDuration("schedule.delay", job.Schedule.GetDelay(), 0, 100*year),
@@ -91,12 +88,10 @@ func checkCombinations(job *carillonv1.JobSpec) error {
 
 // part is a job or a step.
 type part interface {
+	protoreflect.ProtoMessage
 	GetQueue() string
-	GetPriority() uint32
 	GetHeaders() map[string]string
 	GetRetry() *carillonv1.RetryPolicy
-	GetLease() *durationpb.Duration
-	GetAttemptTimeout() *durationpb.Duration
 }
 
 func checkPart(p part, payloadBytes, maxPayload int) error {
@@ -106,9 +101,7 @@ func checkPart(p part, payloadBytes, maxPayload int) error {
 	}
 	retry := p.GetRetry()
 	return cmp.Or(
-		checkName("queue", p.GetQueue()), checkHeaders(p.GetHeaders()), checkNumber("priority", p.GetPriority(), 0, maxPriority),
-		checkDuration("lease", p.GetLease(), time.Second, day),
-		checkDuration("attempt_timeout", p.GetAttemptTimeout(), time.Second, 30*day),
+		checkName("queue", p.GetQueue()), checkHeaders(p.GetHeaders()), checkOptions(p.ProtoReflect()),
 		checkNumber("retry.max_attempts", retry.GetMaxAttempts(), 1, maxAttempts),
 		checkNumber("retry.max_lost", retry.GetMaxLost(), 1, 20),
 		checkNumber("retry.factor_thousandths", retry.GetFactorThousandths(), 1000, 10_000),
@@ -117,6 +110,21 @@ func checkPart(p part, payloadBytes, maxPayload int) error {
 		checkDuration("retry.max_delay", retry.GetMaxDelay(), 0, 7*day),
 		checkDuration("retry.max_elapsed", retry.GetMaxElapsed(), time.Second, year),
 	)
+}
+
+// checkOptions checks the options of a job or a step against their declared ranges.
+func checkOptions(m protoreflect.Message) (err error) {
+	fields := m.Descriptor().Fields()
+	for _, o := range joboption.All {
+		switch field := fields.ByName(protoreflect.Name(o.Name)); {
+		case err != nil || field == nil || !m.Has(field):
+		case o.Duration.IsSet():
+			err = checkDuration(o.Name, m.Get(field).Message().Interface().(*durationpb.Duration), o.Duration.Min, o.Duration.Max)
+		case o.Number.IsSet():
+			err = checkNumber(o.Name, uint32(m.Get(field).Uint()), o.Number.Min, o.Number.Max)
+		}
+	}
+	return err
 }
 
 func checkHeaders(headers map[string]string) error {

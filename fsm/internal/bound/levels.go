@@ -12,7 +12,7 @@ const JobFeaturesLevel = 2
 //
 // Level 2 adds the audit log and the features listed at [JobFeaturesLevel]. Levels 1 to
 // 5 are released and never change. Level 6 is open: it takes every change of behaviour
-// until the next release.
+// until the next release. Package joboption has the levels of job options.
 const MaxLevel = 6
 
 // BaseLevel is the level of the last release, and the lowest at which a leader serves: its first entry raises the shard to it. The
@@ -134,12 +134,6 @@ const ForgetSettingsLevel = 4
 // KeptStartDeadlineLevel is the level from which a restored dead letter keeps the start deadline in its template, and a requeue exempts
 // it from that deadline.
 const KeptStartDeadlineLevel = 4
-
-// CleanupTimeoutLevel is the level from which a job can let its handler clean up after a cancellation.
-const CleanupTimeoutLevel = 5
-
-// AtMostOnceLevel is the level from which a job or a step can be declared to start at most once.
-const AtMostOnceLevel = 5
 
 // RelativesLevel is the level from which a requeued child reports to its parent again, the children of a failed step are cancelled when it
 // cannot continue, a child can have a key scope, and a debounce passes on signals.

@@ -29,7 +29,8 @@ func (cr *Creator) createInSequence(c *storagev1.CreateJob, refused refusedSeque
 func (cr *Creator) dependencyRefusal(c *storagev1.CreateJob) *result.Refusal {
 	switch t := c.Template; {
 	case t.Sequence == nil && len(t.Steps) == 0 && t.CleanupTimeoutMs == 0 && !t.AtMostOnce:
-		return spec.ValidDefaultsAtLevel(t, cr.Tx.Meta.Level)
+		// Levels up to 5 were released with no other check of such a job.
+		return spec.ValidOptionsAtLevel(t, max(cr.Tx.Meta.Level, 5))
 	case cr.Tx.Meta.Level < bound.WorkflowLevel:
 		return result.Refuse(result.FailedPrecondition, "sequences and workflows need state machine level %d", bound.WorkflowLevel)
 	case c.AfterRefusal:
@@ -38,6 +39,6 @@ func (cr *Creator) dependencyRefusal(c *storagev1.CreateJob) *result.Refusal {
 			Message: "an earlier job of this request with the same sequence key was not accepted; send this one again after it",
 		}
 	default:
-		return spec.ValidRunAtLevel(t, cr.Tx.Meta.Level)
+		return spec.ValidOptionsAtLevel(t, cr.Tx.Meta.Level)
 	}
 }

@@ -45,7 +45,7 @@ func (up *Updater) Update(c *storagev1.UpdateJob) result.Result {
 	if r := spec.ValidUpdate(c); r != nil {
 		return result.Result{Refusal: r}
 	}
-	if r := cmp.Or(spec.ValidAtLevel(c.Fields, up.Tx.Meta.Level), spec.ValidRunAtLevel(c.Template, up.Tx.Meta.Level)); r != nil {
+	if r := cmp.Or(spec.ValidAtLevel(c.Fields, up.Tx.Meta.Level), spec.ValidOptionsAtLevel(c.Template, up.Tx.Meta.Level)); r != nil {
 		return result.Result{Refusal: r}
 	}
 	if first, ok := up.Records.Replay(keys.MethodUpdate, c.Tenant, c.JobId, c.IdempotencyKey, c.Hash,

@@ -18,6 +18,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/tasks"
 	"github.com/carillon-scheduler/carillon/fsm/internal/txn"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -112,7 +113,7 @@ type releaseStep struct {
 func runsWork(q *storagev1.Quarantine) bool { return q.Mode == storagev1.ReleaseMode_RELEASE_MODE_RUN }
 
 func (r *releaseStep) order() []byte {
-	if runsWork(r.q) && r.Tx.Meta.Level < bound.AtMostOnceLevel {
+	if runsWork(r.q) && r.Tx.Meta.Level < joboption.AtMostOnce.Level {
 		return runOrder
 	}
 	return endOrder

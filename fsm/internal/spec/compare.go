@@ -113,7 +113,7 @@ func JobDifference(c jobSettings, j *storagev1.Job, isScheduled bool) (fields []
 func TemplateDifference(want, have *storagev1.Template, payload []byte) (fields []string) {
 	for _, f := range templateFields {
 		if f.same == nil && !bytes.Equal(want.GetPayload(), payload) || f.same != nil && !f.same(want, have) {
-			fields = append(fields, f.name)
+			fields = append(fields, f.Name)
 		}
 	}
 	return append(fields, sequenceDifference(want.GetSequence(), have.GetSequence())...)

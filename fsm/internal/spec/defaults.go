@@ -5,7 +5,6 @@ import (
 	"cmp"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -24,14 +23,6 @@ import (
 //	a unique key of another handler    returns that job        is refused
 //
 // Package rpc sets the flag on every create, put and update once the job's shard has bound.SafeDefaultsLevel. Only a create stores it.
-
-// ValidDefaultsAtLevel refuses a template, which may be nil, that has safe defaults below their level.
-func ValidDefaultsAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
-	if level < bound.SafeDefaultsLevel && (t.GetSafeDefaults() || t.GetDebounced()) {
-		return result.Refuse(result.FailedPrecondition, "the current defaults need state machine level %d", bound.SafeDefaultsLevel)
-	}
-	return nil
-}
 
 // defaultRetry is the policy of a job with safe defaults if neither it nor its queue has one. It is shared and must not be modified.
 var defaultRetry = &storagev1.RetryPolicy{

@@ -10,64 +10,115 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-// This file declares the fields of a job's definition. Creating, updating, putting, planning a
-// put, debouncing and reporting conflicts all work from it.
+// This file lists the fields of a job's definition. Creating, updating, putting, planning a put, debouncing and reporting conflicts all
+// work from it.
 //
-//   - A new field of the template, which executions inherit, needs a line in templateFields and,
-//     if some values are invalid, a case in validTemplate.
-//   - A new field of the job itself needs an entry in jobFields and jobSettings, and must be
-//     copied by the functions that follow jobFields.
+//   - A new field of the template, which executions inherit, is declared in package joboption, and needs a line in templateFields.
+//   - A new field of the job itself needs an entry in jobFields and jobSettings, and must be copied by the functions that follow jobFields.
 
-// templateField is a field of storagev1.Template.
+// templateField connects the declaration of an option with its field in storagev1.Template.
 type templateField struct {
-	name string
-	// level is the first at which an update may name the field.
-	level uint32
-	same  func(a, b *storagev1.Template) bool
+	*joboption.Option
+	same func(a, b *storagev1.Template) bool
 	// update is nil for the payload, which may be in a blob row; same is nil too.
 	update func(t, from *storagev1.Template)
+	// durationMS is nil unless the field is a duration.
+	durationMS func(*storagev1.Template) *int64
+	// isInSteps, unless it is nil, reports whether a step needs the option's level too.
+	isInSteps func(*storagev1.Step) bool
 }
 
-func scalarField[T comparable](name string, level uint32, at func(*storagev1.Template) *T) templateField {
-	return fieldOf(name, level, func(a, b T) bool { return a == b }, at)
+func scalarField[T comparable](o *joboption.Option, at func(*storagev1.Template) *T) templateField {
+	return fieldOf(o, func(a, b T) bool { return a == b }, at)
 }
 
-func fieldOf[T any](name string, level uint32, equal func(a, b T) bool, at func(*storagev1.Template) *T) templateField {
+func durationField(o *joboption.Option, at func(*storagev1.Template) *int64) templateField {
+	f := scalarField(o, at)
+	f.durationMS = at
+	return f
+}
+
+func fieldOf[T any](o *joboption.Option, equal func(a, b T) bool, at func(*storagev1.Template) *T) templateField {
 	missing := &storagev1.Template{}
 	return templateField{
-		name: name, level: level,
+		Option: o,
 		same:   func(a, b *storagev1.Template) bool { return equal(*at(cmp.Or(a, missing)), *at(cmp.Or(b, missing))) },
 		update: func(t, from *storagev1.Template) { *at(t) = *at(from) },
 	}
 }
 
+func (f templateField) orInSteps(uses func(*storagev1.Step) bool) templateField {
+	f.isInSteps = uses
+	return f
+}
+
 // templateFields and jobFields are in the order in which conflicts list them.
 var templateFields = []templateField{
-	scalarField("queue", 1, func(t *storagev1.Template) *string { return &t.Queue }),
-	scalarField("priority", 1, func(t *storagev1.Template) *uint32 { return &t.Priority }),
-	scalarField("fairness_key", 1, func(t *storagev1.Template) *string { return &t.FairnessKey }),
-	{name: "payload"},
-	scalarField("content_type", 1, func(t *storagev1.Template) *string { return &t.ContentType }),
-	scalarField("payload_ref", 1, func(t *storagev1.Template) *string { return &t.PayloadRef }),
-	fieldOf("headers", 1, sameKeyValues, func(t *storagev1.Template) *[]*storagev1.KeyValue { return &t.Headers }),
+	scalarField(joboption.Queue, func(t *storagev1.Template) *string { return &t.Queue }),
+	scalarField(joboption.Priority, func(t *storagev1.Template) *uint32 { return &t.Priority }),
+	scalarField(joboption.FairnessKey, func(t *storagev1.Template) *string { return &t.FairnessKey }),
+	{Option: joboption.Payload},
+	scalarField(joboption.ContentType, func(t *storagev1.Template) *string { return &t.ContentType }),
+	scalarField(joboption.PayloadRef, func(t *storagev1.Template) *string { return &t.PayloadRef }),
+	fieldOf(joboption.Headers, sameKeyValues, func(t *storagev1.Template) *[]*storagev1.KeyValue { return &t.Headers }),
 	{
-		name: "retry", level: 1,
+		Option: joboption.Retry,
 		same:   func(a, b *storagev1.Template) bool { return sameRetry(a.GetRetry(), b.GetRetry()) },
 		update: func(t, from *storagev1.Template) { t.Retry = retryOver(from, t) },
 	},
-	scalarField("lease", 1, func(t *storagev1.Template) *int64 { return &t.LeaseMs }),
-	scalarField("start_deadline", 1, func(t *storagev1.Template) *int64 { return &t.StartDeadlineMs }),
-	scalarField("attempt_timeout", bound.JobFeaturesLevel, func(t *storagev1.Template) *int64 { return &t.AttemptTimeoutMs }),
-	scalarField("retention", 1, func(t *storagev1.Template) *int64 { return &t.RetentionMs }),
-	fieldOf("steps", bound.WorkflowLevel, sameSteps, func(t *storagev1.Template) *[]*storagev1.Step { return &t.Steps }),
-	scalarField("run_timeout", bound.CleanupLevel, func(t *storagev1.Template) *int64 { return &t.RunTimeoutMs }),
-	scalarField("cleanup_timeout", bound.CleanupTimeoutLevel, func(t *storagev1.Template) *int64 { return &t.CleanupTimeoutMs }),
-	scalarField("at_most_once", bound.AtMostOnceLevel, func(t *storagev1.Template) *bool { return &t.AtMostOnce }),
+	durationField(joboption.Lease, func(t *storagev1.Template) *int64 { return &t.LeaseMs }),
+	durationField(joboption.StartDeadline, func(t *storagev1.Template) *int64 { return &t.StartDeadlineMs }),
+	durationField(joboption.AttemptTimeout, func(t *storagev1.Template) *int64 { return &t.AttemptTimeoutMs }),
+	durationField(joboption.Retention, func(t *storagev1.Template) *int64 { return &t.RetentionMs }),
+	fieldOf(joboption.Steps, sameSteps, func(t *storagev1.Template) *[]*storagev1.Step { return &t.Steps }),
+	durationField(joboption.RunTimeout, func(t *storagev1.Template) *int64 { return &t.RunTimeoutMs }).orInSteps(IsCleanup),
+	durationField(joboption.CleanupTimeout, func(t *storagev1.Template) *int64 { return &t.CleanupTimeoutMs }),
+	scalarField(joboption.AtMostOnce, func(t *storagev1.Template) *bool { return &t.AtMostOnce }).orInSteps((*storagev1.Step).GetAtMostOnce),
 }
 
+// allFields adds the flags that a job keeps from its creation, and which requests are not compared by.
+var allFields = slices.Concat(templateFields, []templateField{
+	scalarField(joboption.SafeDefaults, func(t *storagev1.Template) *bool { return &t.SafeDefaults }),
+	scalarField(joboption.Debounced, func(t *storagev1.Template) *bool { return &t.Debounced }),
+})
+
+// OptionAbove returns an option of a higher level that t uses or that is among the names, or nil. t may be nil.
+func OptionAbove(level uint32, t *storagev1.Template, names []string) *joboption.Option {
+	for i := len(allFields) - 1; i >= 0; i-- {
+		f := &allFields[i]
+		if f.Level <= level {
+			continue
+		}
+		if !f.same(t, nil) || slices.Contains(names, f.Name) || f.isInSteps != nil && slices.ContainsFunc(t.GetSteps(), f.isInSteps) {
+			return f.Option
+		}
+	}
+	return nil
+}
+
+// ValidOptionsAtLevel refuses a template, which may be nil, that uses an option of a later level. The options up to bound.WorkflowLevel
+// were released without this check.
+func ValidOptionsAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
+	if o := OptionAbove(max(level, bound.WorkflowLevel), t, nil); o != nil {
+		return result.Refuse(result.FailedPrecondition, "%s needs state machine level %d", o.Name, o.Level)
+	}
+	return nil
+}
+
+// inherit copies the options of a run that its steps get in one way.
+func inherit(step, run *storagev1.Template, way joboption.Inheritance) {
+	for i := range allFields {
+		if f := &allFields[i]; f.Steps == way && f.update != nil {
+			f.update(step, run)
+		}
+	}
+}
+
+// validTemplate has bounds of its own, because the ranges of the API may change and those of a level may not.
 func validTemplate(t *storagev1.Template) *result.Refusal {
 	switch {
 	case t.Queue == "" || !bound.IsName(t.Queue):
@@ -80,18 +131,13 @@ func validTemplate(t *storagev1.Template) *result.Refusal {
 		return result.Invalid("payload", "more than %d bytes", bound.MaxPayloadBytes)
 	case t.BlobVersion != 0 || t.BlobSize != 0:
 		return result.Invalid("payload", "a request must not set the blob version or size")
-	case t.LeaseMs < 0 || t.LeaseMs > bound.MaxLeaseMS:
+	case t.LeaseMs > bound.MaxLeaseMS:
 		return result.Invalid("lease", "out of range")
-	case !bound.IsDuration(t.StartDeadlineMs):
-		return result.Invalid("start_deadline", "out of range")
-	case !bound.IsDuration(t.AttemptTimeoutMs):
-		return result.Invalid("attempt_timeout", "out of range")
-	case !bound.IsDuration(t.RunTimeoutMs):
-		return result.Invalid("run_timeout", "out of range")
-	case !bound.IsDuration(t.CleanupTimeoutMs):
-		return result.Invalid("cleanup_timeout", "out of range")
-	case !bound.IsDuration(t.RetentionMs):
-		return result.Invalid("retention", "out of range")
+	}
+	for i := range templateFields {
+		if f := &templateFields[i]; f.durationMS != nil && !bound.IsDuration(*f.durationMS(t)) {
+			return result.Invalid(f.Name, "out of range")
+		}
 	}
 	return cmp.Or(ValidRetry(t.Retry), ValidSteps(t.Steps))
 }
@@ -221,7 +267,7 @@ func UpdatedAs(field string) string {
 
 // IsTemplateField reports whether a name in an update stands for a part of the template.
 func IsTemplateField(field string) bool {
-	return slices.ContainsFunc(templateFields, func(f templateField) bool { return UpdatedAs(f.name) == field })
+	return slices.ContainsFunc(templateFields, func(f templateField) bool { return UpdatedAs(f.Name) == field })
 }
 
 func isJobField(field string) bool {
@@ -243,8 +289,8 @@ func ReplacedFields(level uint32) []string {
 		}
 	}
 	for _, f := range templateFields {
-		if f.level <= level && f.name != "queue" && f.name == UpdatedAs(f.name) {
-			fields = append(fields, f.name)
+		if f.Level <= level && f.Name != "queue" && f.Name == UpdatedAs(f.Name) {
+			fields = append(fields, f.Name)
 		}
 	}
 	return fields
@@ -253,8 +299,8 @@ func ReplacedFields(level uint32) []string {
 // ValidAtLevel refuses an update that names a field of a later level.
 func ValidAtLevel(fields []string, level uint32) *result.Refusal {
 	for _, f := range templateFields {
-		if f.level > level && slices.Contains(fields, f.name) {
-			return result.Invalid("fields", "unknown field %q", f.name)
+		if f.Level > level && slices.Contains(fields, f.Name) {
+			return result.Invalid("fields", "unknown field %q", f.Name)
 		}
 	}
 	for _, f := range jobFields {
@@ -287,7 +333,7 @@ func UpdateSettings(j *storagev1.Job, c *storagev1.UpdateJob) {
 // UpdateTemplate sets the fields of t that c names, except for the payload's bytes.
 func UpdateTemplate(t *storagev1.Template, c *storagev1.UpdateJob) {
 	for _, f := range templateFields {
-		if f.update != nil && slices.Contains(c.Fields, UpdatedAs(f.name)) {
+		if f.update != nil && slices.Contains(c.Fields, UpdatedAs(f.Name)) {
 			f.update(t, c.Template)
 		}
 	}

@@ -18,7 +18,7 @@ func SamePayload(a, b *storagev1.Template) bool {
 func StoredDifference(a, b *storagev1.Template) (fields []string) {
 	for _, f := range templateFields {
 		if f.same == nil && !SamePayload(a, b) || f.same != nil && !f.same(a, b) {
-			fields = append(fields, f.name)
+			fields = append(fields, f.Name)
 		}
 	}
 	return fields

@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -119,23 +120,6 @@ func IsCleanup(s *storagev1.Step) bool {
 	return s.GetWhen() == storagev1.StepCondition_STEP_CONDITION_CLEANUP
 }
 
-// ValidRunAtLevel refuses a template, which may be nil, if one of its options or steps needs a later level.
-func ValidRunAtLevel(t *storagev1.Template, level uint32) *result.Refusal {
-	if r := ValidDefaultsAtLevel(t, level); r != nil {
-		return r
-	}
-	if level < bound.AtMostOnceLevel && UsesAtMostOnce(t) {
-		return result.Refuse(result.FailedPrecondition, "at_most_once needs state machine level %d", bound.AtMostOnceLevel)
-	}
-	if level < bound.CleanupTimeoutLevel && t.GetCleanupTimeoutMs() != 0 {
-		return result.Refuse(result.FailedPrecondition, "a cleanup timeout needs state machine level %d", bound.CleanupTimeoutLevel)
-	}
-	if level < bound.CleanupLevel && (t.GetRunTimeoutMs() != 0 || slices.ContainsFunc(t.GetSteps(), IsCleanup)) {
-		return result.Refuse(result.FailedPrecondition, "run timeouts and cleanup steps need state machine level %d", bound.CleanupLevel)
-	}
-	return nil
-}
-
 // Parallelism returns how many of a step's items may be live at once.
 func Parallelism(s *storagev1.Step) int {
 	if s.ForEach == "" {
@@ -166,13 +150,12 @@ func stepPriority(run *storagev1.Template, s *storagev1.Step) uint32 {
 // StepTemplate returns the template of a step's execution, without the payload that it takes from other steps. It shares memory
 // with its arguments. A step that has the job's payload uses the same blob row, which its run keeps from being removed.
 func StepTemplate(run *storagev1.Template, s *storagev1.Step) *storagev1.Template {
-	t := &storagev1.Template{
-		Queue: cmp.Or(s.Queue, run.Queue), Priority: stepPriority(run, s), FairnessKey: run.FairnessKey, ContentType: s.ContentType,
-		Retry: stepRetry(run, s), LeaseMs: cmp.Or(s.LeaseMs, run.LeaseMs), RetentionMs: run.RetentionMs,
-		AttemptTimeoutMs: cmp.Or(s.AttemptTimeoutMs, run.AttemptTimeoutMs), CleanupTimeoutMs: run.CleanupTimeoutMs,
-		AtMostOnce: run.AtMostOnce || s.AtMostOnce, SafeDefaults: run.SafeDefaults,
-		Headers: append(make([]*storagev1.KeyValue, 0, len(run.Headers)+len(s.Headers)+2), run.Headers...),
-	}
+	t := &storagev1.Template{}
+	inherit(t, run, joboption.Inherited)
+	t.Queue, t.Priority, t.Retry = cmp.Or(s.Queue, t.Queue), stepPriority(t, s), stepRetry(t, s)
+	t.LeaseMs, t.AttemptTimeoutMs = cmp.Or(s.LeaseMs, t.LeaseMs), cmp.Or(s.AttemptTimeoutMs, t.AttemptTimeoutMs)
+	t.AtMostOnce = t.AtMostOnce || s.AtMostOnce
+	t.Headers = append(make([]*storagev1.KeyValue, 0, len(t.Headers)+len(s.Headers)+2), t.Headers...)
 	for _, header := range s.Headers {
 		SetHeader(t, header.GetKey(), header.GetValue())
 	}
@@ -181,11 +164,12 @@ func StepTemplate(run *storagev1.Template, s *storagev1.Step) *storagev1.Templat
 	case s.HasPayload:
 		t.Payload = s.Payload
 	case s.ForEach != "" || len(s.PayloadFrom) > 1:
-		t.ContentType = cmp.Or(s.ContentType, "application/json")
+		t.ContentType = "application/json"
 	case len(s.PayloadFrom) == 0:
-		t.Payload, t.PayloadRef, t.BlobVersion, t.BlobSize = run.Payload, run.PayloadRef, run.BlobVersion, run.BlobSize
-		t.ContentType = cmp.Or(s.ContentType, run.ContentType)
+		inherit(t, run, joboption.InheritedWithPayload)
+		t.Payload, t.BlobVersion, t.BlobSize = run.Payload, run.BlobVersion, run.BlobSize
 	}
+	t.ContentType = cmp.Or(s.ContentType, t.ContentType)
 	return t
 }
 

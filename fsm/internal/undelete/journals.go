@@ -7,6 +7,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -43,7 +44,7 @@ func hasWholeJournal(x *storagev1.SavedExecution) bool {
 func (v validator) hasValidEntries(x *storagev1.SavedExecution) bool {
 	var last []byte
 	for _, entry := range x.JournalEntries {
-		isCancellation := v.meta.Level >= bound.CleanupTimeoutLevel &&
+		isCancellation := v.meta.Level >= joboption.CleanupTimeout.Level &&
 			entry.GetKind() == storagev1.JournalKind_JOURNAL_KIND_CANCELLATION && entry.Name == ""
 		if !isCancellation && !bound.IsJournalName(entry.GetName()) || bytes.Compare(last, keys.OfJournalEntry(nil, entry)) >= 0 {
 			return false

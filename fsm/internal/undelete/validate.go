@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -115,7 +116,7 @@ func (v validator) isExecution(x *storagev1.SavedExecution) bool {
 	_, isState := storagev1.ExecutionState_name[int32(e.State)]
 	switch {
 	case v.seen[id], !v.hasValidEntries(x), hasLostFutureAttempt(e), !isState, e.State == storagev1.ExecutionState_EXECUTION_STATE_UNSPECIFIED,
-		e.Cleanup != nil && v.meta.Level >= bound.CleanupTimeoutLevel && !isValidCleanup(e),
+		e.Cleanup != nil && v.meta.Level >= joboption.CleanupTimeout.Level && !isValidCleanup(e),
 		!bound.IsInstant(e.NominalMs), !areTimes(e.ReadyMs, e.BudgetStartedMs), !bound.IsDuration(e.OffsetMs),
 		len(e.Attempts) > bound.MaxKeptAttempts, uint64(len(e.Attempts)) > e.AttemptsTotal, e.AttemptsTotal >= 1<<62, e.BudgetBase > e.Attempt,
 		!v.isTemplate(e.Template), !v.hasValidUpdate(e), spec.ValidRetry(e.Retry) != nil, len(x.LogIndex.GetAttempts()) > bound.MaxKeptLogs,

@@ -1,10 +1,15 @@
 // Package limits holds the limits and defaults of the public API, and the table from which their reference page is generated.
 package limits
 
-import "time"
+import (
+	"fmt"
+	"time"
+
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
+)
 
 // These are the limits of the public API. The handlers enforce them, Table describes them, docs/reference/limits.md is
-// generated from that table, and a test checks each limit from both sides.
+// generated from that table, and a test checks each limit from both sides. Package joboption has the ranges of job options.
 const (
 	MaxIDBytes          = 128
 	MaxKeyBytes         = 128
@@ -80,7 +85,7 @@ const (
 	// DefaultBackfill is the default for a backfill's max_occurrences. The maximum is fsm.MaxBackfill.
 	DefaultBackfill = 1_000
 
-	MaxPriority     = 9
+	MaxPriority     = joboption.MaxPriority
 	DefaultPriority = 5
 	// TriggerPriority is the priority that admission control assumes for a trigger, because the job has not been read yet.
 	TriggerPriority = DefaultPriority
@@ -111,8 +116,6 @@ const (
 	DefaultMaxDelay   = 10 * time.Minute
 	MaxRetryDelay     = 7 * 24 * time.Hour
 
-	MinLease            = time.Second
-	MaxLease            = 24 * time.Hour
 	DefaultLease        = 30 * time.Second
 	MaxWait             = 60 * time.Second
 	LargestMaxStaleness = 24 * time.Hour
@@ -120,26 +123,18 @@ const (
 	Year    = 365*24*time.Hour + 6*time.Hour
 	Horizon = 100 * Year
 
-	MinInterval       = time.Second
-	MaxInterval       = Horizon
-	MaxSpread         = 24 * time.Hour
-	MaxStartDeadline  = Year
-	MinAttemptTimeout = time.Second
-	MaxAttemptTimeout = 30 * 24 * time.Hour
-	MinRunTimeout     = time.Second
-	MaxRunTimeout     = Year
-	MinCleanupTimeout = time.Second
-	MaxCleanupTimeout = 30 * 24 * time.Hour
-	MinRetryElapsed   = time.Second
-	MaxRetryElapsed   = Year
-	MinDebounceWait   = time.Second
-	MaxDebounceWait   = Year
-	MinRetention      = time.Hour
-	MinJobRetention   = time.Minute
-	MinShedAfter      = time.Second
-	MaxShedAfter      = 30 * 24 * time.Hour
-	MaxRetention      = Year
-	MaxWindow         = Year
+	MinInterval     = time.Second
+	MaxInterval     = Horizon
+	MaxSpread       = 24 * time.Hour
+	MinRetryElapsed = time.Second
+	MaxRetryElapsed = Year
+	MinDebounceWait = time.Second
+	MaxDebounceWait = Year
+	MinRetention    = time.Hour
+	MinShedAfter    = time.Second
+	MaxShedAfter    = 30 * 24 * time.Hour
+	MaxRetention    = Year
+	MaxWindow       = Year
 )
 
 const (
@@ -183,3 +178,20 @@ const (
 	// MaxForgotten limits the journal entries that a requeue removes. It must match the state machine's limit.
 	MaxForgotten = 100
 )
+
+// ShowSpan formats a limit in the largest convenient unit.
+func ShowSpan(d time.Duration) string {
+	switch {
+	case d == Year:
+		return "1 year"
+	case d >= Year && d%Year == 0:
+		return fmt.Sprintf("%d years", d/Year)
+	case d >= 48*time.Hour && d%(24*time.Hour) == 0:
+		return fmt.Sprintf("%d days", d/(24*time.Hour))
+	case d >= time.Hour && d%time.Hour == 0:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	case d >= time.Minute && d%time.Minute == 0:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	}
+	return d.String()
+}

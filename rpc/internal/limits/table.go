@@ -1,5 +1,12 @@
 package limits
 
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
+)
+
 // Limit is one row of the table of limits.
 type Limit struct {
 	// Name is stable: tests refer to it.
@@ -18,6 +25,32 @@ type Limit struct {
 type Section struct {
 	Title  string
 	Limits []Limit
+}
+
+// optionLimits returns a row for each job option that is declared with a range.
+func optionLimits() (rows []Limit) {
+	for _, o := range joboption.All {
+		row := Limit{Name: o.Name, Fields: "`" + o.Name + "`", Default: o.Unset}
+		switch {
+		case o.Duration.IsSet():
+			row.Range = durationRange(o)
+		case o.Number.IsSet():
+			row.Range = fmt.Sprintf("%d to %d", o.Number.Min, o.Number.Max)
+		default:
+			continue
+		}
+		if o.Note != "" {
+			row.Range += "; " + o.Note
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+var numberAndUnit = regexp.MustCompile(`(\d)([a-z])`)
+
+func durationRange(o *joboption.Option) string {
+	return numberAndUnit.ReplaceAllString(ShowSpan(o.Duration.Min)+" to "+ShowSpan(o.Duration.Max), "$1 $2")
 }
 
 // Table is the source of docs/reference/limits.md.
@@ -43,6 +76,7 @@ var Table = []Section{
 		{"header_value", "a header's value", "4,096 bytes of text", "", ""},
 		{"headers_total", "all header keys and values", "16 KiB", "", ""},
 	}},
+	{"Job options", optionLimits()},
 	{"Schedules", []Limit{
 		{"instant", "`schedule.at`, `every.anchor`, `every.start`, `every.end`, `cron.start`, `cron.end`, `snoozed.until`, `from`, `to`", "from 1970 to 100 years ahead", "", ""},
 		{"delay", "`schedule.delay`, `snoozed.delay`", "0 to 100 years", "", ""},
@@ -73,13 +107,17 @@ var Table = []Section{
 		{"jitter", "`retry.jitter_thousandths`", "0 to 1,000", "100", ""},
 		{"retry_after", "`failed.retry_after`", "0 to 7 days", "the retry policy's backoff", ""},
 		{"wait_for_upgrade", "`failed.wait_for_upgrade`", "0 to 7 days", "no wait", ""},
-		{"lease", "`lease`, `extend`", "1 s to 24 h", "job: 30 s; claim: each job's own lease; heartbeat: the duration originally granted", ""},
-		{"attempt_timeout", "`attempt_timeout` of a job or queue", "1 s to 30 days", "the queue's, or no limit", ""},
-		{"start_deadline", "`start_deadline`", "more than 0, at most 1 year", "never", ""},
-		{"retention", "`retention`, `dead_retention`", "1 h to 1 year; a job's `retention`: from 1 min, but a one-shot job is kept for at least 1 h", "the queue's, else the tenant's, else 3 days; `dead_retention`: until purged", ""},
+		{
+			"claim_lease", "`lease` of a claim, `extend`", durationRange(joboption.Lease),
+			"claim: each job's own lease; heartbeat: the duration originally granted", "",
+		},
+		{"queue_attempt_timeout", "`attempt_timeout` of a queue", durationRange(joboption.AttemptTimeout), "no limit", ""},
+		{
+			"queue_retention", "`retention` of a queue or tenant, `dead_retention`", "1 h to 1 year",
+			"the tenant's, else 3 days; `dead_retention`: until purged", "",
+		},
 	}},
 	{"Priorities, queues and tenants", []Limit{
-		{"priority", "`priority`", "0 to 9", "5", ""},
 		{"shares", "`priority_shares.weights`, a tenant's `weight`", "1 to 1,000; give either ten priority weights or none", "priorities: 2, 3, 5, 7, 10, 15, 22, 33, 50, 75; a tenant: 1", ""},
 		{"floor", "`priority_shares.floor_percent`", "1 to 10; only with `strict`", "1", ""},
 		{"concurrency", "`concurrency`, `key_concurrency` of a queue", "1 to 1,000,000", "no limit", ""},
@@ -108,11 +146,9 @@ var Table = []Section{
 		{"steps", "`steps`", "100 steps of 256 KiB in total, and 1 MiB with the job's `payload`; a requeue can repeat as many", "", ""},
 		{"step_name", "`steps.name`", "1 to 64 characters of `[A-Za-z0-9_-]`", "", ""},
 		{"parallelism", "`steps.parallelism`", "1 to 1,000, and 10,000 over all steps, where a step without `for_each` counts as 1", "100", ""},
-		{"run_timeout", "`run_timeout` of a workflow", "1 s to 1 year", "no limit", ""},
 		{"step_input", "what `for_each` and `payload_from` read", "100,000 items per run; 256 KiB per payload", "", "the step fails"},
 	}},
 	{"Durable steps", []Limit{
-		{"cleanup_timeout", "`cleanup_timeout`", "1 s to 30 days", "no cleanup", ""},
 		{"journal", "an execution's [durable steps](../guides/durable-steps.md) and signals", "2,000 entries and 8 MiB; a name has 128 bytes and a value 256 KiB; children nest 8 deep", "", "`invalid_argument`, which the SDKs turn into a dead letter; a signal to a full journal: `failed_precondition`"},
 		{"journal_names", "RecordJournal's `items`, `snoozed.awaits`, a `wait`, an `interruption`, `forget`", "1,000 items or awaited entries; 100 signals and children in a wait, and 1,000 in concurrent waits; 2,000 interrupted calls; 100 names to forget", "", "`invalid_argument`; concurrent waits: a dead letter"},
 		{"journal_margin", "the outcome of a function that was called while its journal had room (`had_room`)", "100 entries and 8 MiB beyond the journal's limits", "", "`invalid_argument`"},

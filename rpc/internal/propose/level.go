@@ -11,6 +11,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/shard"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
+	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
 // LevelGate refuses calls and features until every shard has reached the level that they need. It is safe for concurrent use.
@@ -95,6 +96,16 @@ func (g *LevelGate) ShardHasLevel(ctx context.Context, job fsm.JobRef, level uin
 	}
 	g.shardLevels.Store(id, has)
 	return has >= level, nil
+}
+
+// RequireOptions is RequireLevel for the job options that t uses, and those that an update names. t may be nil.
+func (g *LevelGate) RequireOptions(ctx context.Context, t *storagev1.Template, names ...string) error {
+	for o := fsm.OptionAbove(fsm.BaseLevel, t, names); o != nil; o = fsm.OptionAbove(o.Level, t, names) {
+		if err := g.RequireLevel(ctx, o.Level, o.Name); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // RequireLevel returns failed_precondition, naming the feature, unless every shard has reached the level.

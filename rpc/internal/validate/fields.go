@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	"github.com/carillon-scheduler/carillon/internal/base/truncate"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -134,6 +135,22 @@ func (v *Violations) Positive(field string, d *durationpb.Duration, high time.Du
 		return 0
 	}
 	return v.Duration(field, d, 0, time.Millisecond, high)
+}
+
+// DurationOption checks an option of a job against its declared range. It returns milliseconds, or 0 if d is unset.
+func (v *Violations) DurationOption(o *joboption.Option, d *durationpb.Duration) int64 {
+	if d == nil {
+		return 0
+	}
+	return v.Duration("job."+o.Name, d, 0, o.Duration.Min, o.Duration.Max)
+}
+
+// NumberOption is DurationOption for a number, which is unset if it is 0. It returns n.
+func (v *Violations) NumberOption(o *joboption.Option, n uint32) uint32 {
+	if n != 0 && (n < o.Number.Min || n > o.Number.Max) {
+		v.Add("job."+o.Name, "is %d; it must be %d to %d", n, o.Number.Min, o.Number.Max)
+	}
+	return n
 }
 
 // Labels checks and sorts labels.

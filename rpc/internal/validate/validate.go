@@ -146,7 +146,7 @@ func (v *Violations) Duration(field string, d *durationpb.Duration, def, low, hi
 	}
 	ms, ok := durationMS(d)
 	if !ok || ms < low.Milliseconds() || ms > high.Milliseconds() {
-		v.Add(field, "is %s; it must be %s to %s", ShowDuration(d), showSpan(low), showSpan(high))
+		v.Add(field, "is %s; it must be %s to %s", ShowDuration(d), limits.ShowSpan(low), limits.ShowSpan(high))
 		return 0
 	}
 	return ms
@@ -207,23 +207,6 @@ func ShowDuration(d *durationpb.Duration) string {
 		return fmt.Sprintf("%d s", d.Seconds)
 	}
 	return d.AsDuration().String()
-}
-
-// showSpan formats a limit in the largest convenient unit.
-func showSpan(d time.Duration) string {
-	switch {
-	case d == limits.Year:
-		return "1 year"
-	case d >= limits.Year && d%limits.Year == 0:
-		return fmt.Sprintf("%d years", d/limits.Year)
-	case d >= 48*time.Hour && d%(24*time.Hour) == 0:
-		return fmt.Sprintf("%d days", d/(24*time.Hour))
-	case d >= time.Hour && d%time.Hour == 0:
-		return fmt.Sprintf("%d h", d/time.Hour)
-	case d >= time.Minute && d%time.Minute == 0:
-		return fmt.Sprintf("%d min", d/time.Minute)
-	}
-	return d.String()
 }
 
 // Warn collects a warning during validation. Only finish passes it on to the call.

@@ -1882,10 +1882,8 @@ type UpdateJob struct {
 	Hash           []byte `protobuf:"bytes,4,opt,name=hash,proto3" json:"hash,omitempty"`
 	// 0 skips the version check.
 	ExpectedVersion uint64 `protobuf:"varint,5,opt,name=expected_version,json=expectedVersion,proto3" json:"expected_version,omitempty"`
-	// schedule, catch_up, catch_up_window, catch_up_per_minute, overlap, pause_after_failures, labels, queue, priority, fairness_key, payload (with content_type and
-	// payload_ref), headers, retry, lease, start_deadline, retention, state, pause_reason, pause. Level 2 adds
-	// attempt_timeout and strict_overlap, level 3 adds steps, level 4 adds run_timeout, and level 5 adds cleanup_timeout and
-	// at_most_once.
+	// The fields that fsm/internal/spec/fields.go lists, and schedule, state, pause_reason and pause. payload includes content_type and
+	// payload_ref.
 	Fields             []string    `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	Schedule           *Schedule   `protobuf:"bytes,7,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	CatchUp            CatchUp     `protobuf:"varint,8,opt,name=catch_up,json=catchUp,proto3,enum=carillon.storage.v1.CatchUp" json:"catch_up,omitempty"`

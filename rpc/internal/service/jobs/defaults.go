@@ -48,10 +48,14 @@ func (s *Service) completeCreate(ctx context.Context, c *storagev1.CreateJob, re
 }
 
 // completeTemplate adds what request hashes do not cover, so it must run after hashing. It selects the defaults, raises the default
-// maximum delay, and pins the retry settings that would otherwise count as omitted.
+// maximum delay, and pins the retry settings that would otherwise count as omitted. It fails if the cluster lacks the level of an option
+// that t uses, or that an update names.
 func (s *Service) completeTemplate(
-	ctx context.Context, job validate.JobRef, t *storagev1.Template, requested *carillonv1.RetryPolicy,
+	ctx context.Context, job validate.JobRef, t *storagev1.Template, requested *carillonv1.RetryPolicy, updated ...string,
 ) (err error) {
+	if err := s.Level.RequireOptions(ctx, t, updated...); err != nil {
+		return err
+	}
 	t.SafeDefaults, err = s.Level.ShardHasLevel(ctx, job.Key(), fsm.SafeDefaultsLevel)
 	if err != nil || t.Retry == nil || requested == nil {
 		return err

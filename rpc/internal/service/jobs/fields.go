@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 	"github.com/carillon-scheduler/carillon/rpc/internal/convert"
@@ -29,13 +30,13 @@ func storeJobFields(v *validate.Violations, spec *carillonv1.JobSpec) *storagev1
 			PayloadRef:       spec.PayloadRef,
 			Headers:          parseHeaders(v, spec.Headers),
 			Retry:            v.Retry("job.retry", spec.Retry),
-			LeaseMs:          v.Duration("job.lease", spec.Lease, limits.DefaultLease, limits.MinLease, limits.MaxLease),
-			StartDeadlineMs:  v.Positive("job.start_deadline", spec.StartDeadline, limits.MaxStartDeadline),
-			AttemptTimeoutMs: v.Duration("job.attempt_timeout", spec.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
-			RunTimeoutMs:     v.Duration("job.run_timeout", spec.RunTimeout, 0, limits.MinRunTimeout, limits.MaxRunTimeout),
-			CleanupTimeoutMs: v.Duration("job.cleanup_timeout", spec.CleanupTimeout, 0, limits.MinCleanupTimeout, limits.MaxCleanupTimeout),
+			LeaseMs:          cmp.Or(v.DurationOption(joboption.Lease, spec.Lease), limits.DefaultLease.Milliseconds()),
+			StartDeadlineMs:  v.DurationOption(joboption.StartDeadline, spec.StartDeadline),
+			AttemptTimeoutMs: v.DurationOption(joboption.AttemptTimeout, spec.AttemptTimeout),
+			RunTimeoutMs:     v.DurationOption(joboption.RunTimeout, spec.RunTimeout),
+			CleanupTimeoutMs: v.DurationOption(joboption.CleanupTimeout, spec.CleanupTimeout),
 			AtMostOnce:       spec.AtMostOnce,
-			RetentionMs:      v.Duration("job.retention", spec.Retention, 0, limits.MinJobRetention, limits.MaxRetention),
+			RetentionMs:      v.DurationOption(joboption.Retention, spec.Retention),
 		},
 		CatchUp:         parseCatchUp(v, spec.CatchUp, spec.Schedule),
 		CatchUpWindowMs: v.Positive("job.catch_up_window", spec.CatchUpWindow, limits.MaxWindow),
@@ -158,10 +159,7 @@ func parsePriority(v *validate.Violations, p *uint32) uint32 {
 	if p == nil {
 		return limits.DefaultPriority
 	}
-	if *p > limits.MaxPriority {
-		v.Add("job.priority", "is %d; it must be 0 to %d", *p, limits.MaxPriority)
-	}
-	return *p
+	return v.NumberOption(joboption.Priority, *p)
 }
 
 // parseHeaders checks and sorts headers.

@@ -130,7 +130,7 @@ func (s *Service) updateOf(ctx context.Context, v *validate.Violations, u *jobUp
 	if update.Hash = u.hash; u.hash == nil {
 		update.Hash = ident.HashUpdate(update)
 	}
-	if err := s.completeTemplate(ctx, u.ref, update.Template, u.patch.Retry); err != nil {
+	if err := s.completeTemplate(ctx, u.ref, update.Template, u.patch.Retry, update.Fields...); err != nil {
 		return nil, err
 	}
 	now := s.Clock.NowMS()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/jobheader"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	"github.com/carillon-scheduler/carillon/internal/shard/query"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
@@ -40,8 +41,8 @@ func (s *Service) parseStep(v *validate.Violations, step *carillonv1.Step) *stor
 		Queue: step.Queue, ContentType: step.ContentType, Headers: parseHeaders(v, step.Headers),
 		HasPayload:       step.Payload != nil || step.PayloadText != nil || step.PayloadJson != nil,
 		Payload:          v.Data("job.payload", step.Payload, step.PayloadText, step.PayloadJson),
-		LeaseMs:          v.Duration("job.lease", step.Lease, 0, limits.MinLease, limits.MaxLease),
-		AttemptTimeoutMs: v.Duration("job.attempt_timeout", step.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+		LeaseMs:          v.DurationOption(joboption.Lease, step.Lease),
+		AttemptTimeoutMs: v.DurationOption(joboption.AttemptTimeout, step.AttemptTimeout),
 		AtMostOnce:       step.AtMostOnce,
 	}
 	v.OptionalName("job.queue", step.Queue)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/carillon-scheduler/carillon/fsm"
 	"github.com/carillon-scheduler/carillon/internal/api/access"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/roster"
 	"github.com/carillon-scheduler/carillon/internal/shard"
@@ -388,7 +389,7 @@ func parseQueue(v *validate.Violations, q *carillonv1.Queue, nowMS int64) *stora
 			KeyRate:        settings.ParseRate(v, "queue.key_start_rate", q.KeyStartRate),
 		}), nil, nowMS),
 		ShedAfterMs:      v.Duration("queue.shed_after", q.ShedAfter, 0, limits.MinShedAfter, limits.MaxShedAfter),
-		AttemptTimeoutMs: v.Duration("queue.attempt_timeout", q.AttemptTimeout, 0, limits.MinAttemptTimeout, limits.MaxAttemptTimeout),
+		AttemptTimeoutMs: v.Duration("queue.attempt_timeout", q.AttemptTimeout, 0, joboption.AttemptTimeout.Duration.Min, joboption.AttemptTimeout.Duration.Max),
 		Retry:            parseRetry(v, q.Retry),
 		ExactKeyLimits:   q.ExactKeyLimits,
 	}

@@ -23,6 +23,7 @@ const concurrentShards = 8
 
 // Service has a method for each call. It is safe for concurrent use.
 type Service struct {
+	Level   *propose.LevelGate
 	Shards  propose.Client
 	Tenants backend.TenantStore
 	Clock   backend.Clock
@@ -31,6 +32,9 @@ type Service struct {
 func (s *Service) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobsRequest) (*carillonv1.UndeleteJobsResponse, error) {
 	jobs, err := parseJobs(req)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.requireOptions(ctx, jobs); err != nil {
 		return nil, err
 	}
 	settings, err := s.Tenants.Tenant(ctx, req.Tenant)
@@ -63,6 +67,20 @@ func (s *Service) UndeleteJobs(ctx context.Context, req *carillonv1.UndeleteJobs
 		return nil, err
 	}
 	return &carillonv1.UndeleteJobsResponse{Results: results, TenantDeleted: slices.Contains(isDeleted, true)}, nil
+}
+
+// requireOptions fails if a job comes from a backup of a higher level, and has an option that some replicas may not know.
+func (s *Service) requireOptions(ctx context.Context, jobs []*storagev1.SavedJob) error {
+	for _, job := range jobs {
+		err := s.Level.RequireOptions(ctx, job.Job.Template)
+		for i := 0; err == nil && i < len(job.Executions); i++ {
+			err = s.Level.RequireOptions(ctx, job.Executions[i].GetExecution().GetTemplate())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // undelete previews c, and proposes it if that can change anything, so that repeating a finished undelete adds nothing to the log.

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/carillon-scheduler/carillon/fsm"
+	"github.com/carillon-scheduler/carillon/internal/api/joboption"
 	"github.com/carillon-scheduler/carillon/internal/api/leaderhint"
 	"github.com/carillon-scheduler/carillon/internal/server/backend"
 	"github.com/carillon-scheduler/carillon/internal/server/journalwatch"
@@ -207,7 +208,7 @@ func parseClaim(v *validate.Violations, req *carillonv1.ClaimRequest) backend.Po
 	poll := backend.PollRequest{
 		ClaimID: req.ClaimId, Worker: req.Worker, Queues: req.Queues, Weights: req.Weights, Max: max(1, int(req.MaxExecutions)),
 		MaxBytes: cmp.Or(int(req.MaxBytes), limits.DefaultClaimBytes),
-		LeaseMS:  v.Duration("lease", req.Lease, 0, limits.MinLease, limits.MaxLease),
+		LeaseMS:  v.Duration("lease", req.Lease, 0, joboption.Lease.Duration.Min, joboption.Lease.Duration.Max),
 		Wait:     time.Duration(v.Duration("wait", req.Wait, 0, 0, limits.MaxWait)) * time.Millisecond,
 		FirstTry: req.FirstTry || req.ClaimId == "",
 	}
@@ -337,10 +338,10 @@ func parseBeat(v *validate.Violations, h holder, id string, item interface {
 	switch item := item.(type) {
 	case *carillonv1.HeartbeatItem:
 		beat.HasProgress = item != nil && item.Progress != nil
-		beat.ExtendMs = v.Duration("extend", item.GetExtend(), 0, limits.MinLease, limits.MaxLease)
+		beat.ExtendMs = v.Duration("extend", item.GetExtend(), 0, joboption.Lease.Duration.Min, joboption.Lease.Duration.Max)
 	case *carillonv1.HeartbeatExecutionRequest:
 		beat.HasProgress = item.Progress != nil
-		beat.ExtendMs = v.Duration("extend", item.Extend, 0, limits.MinLease, limits.MaxLease)
+		beat.ExtendMs = v.Duration("extend", item.Extend, 0, joboption.Lease.Duration.Min, joboption.Lease.Duration.Max)
 	}
 	beat.Progress = item.GetProgress()
 	v.Size("progress", len(beat.Progress), limits.MaxProgressBytes)

@@ -85,9 +85,7 @@ func createItems(
 			req := &carillonv1.BatchCreateJobsRequest{Items: append(padding, items[from:to]...), RequestId: requestID, WithDetails: true}
 			withheld := sequences.withhold(req.Items[len(padding):])
 			res, err := unary(ctx, c, p, c.jobs.BatchCreateJobs, req)
-			if err == nil {
-				c.orderedKeys.Store(res.GetAcceptsOrderedKeys())
-			} else if failed, ok := errors.AsType[*Error](err); ok {
+			if failed, ok := errors.AsType[*Error](err); ok {
 				failed.ofCreate() // the caller accounts for earlier tries
 			}
 			results := res.GetResults()

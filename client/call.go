@@ -82,7 +82,7 @@ func unary[Req, Res any](ctx context.Context, c *Client, p policy, call method[R
 		if poll, ok := message.(interface{ GetWait() *durationpb.Duration }); ok && poll.GetWait().AsDuration() > 0 {
 			c.leader.Await(ctx)
 		}
-		at, failed := c.route(ctx, facts, message, tries)
+		at, failed := c.route(ctx, facts, tries)
 		if failed == nil {
 			send := call
 			if interruptions > 0 && idempotent && !p.isLengthy() {
@@ -158,9 +158,8 @@ func unaryWaiting[Req, Res any](ctx context.Context, c *Client, wait time.Durati
 // askMajority tries a read once at each of the other endpoints, and returns the first
 // response from a node that is not isolated, or the zero response.
 func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, call method[Req, Res], req *Req) response[Res] {
-	message := any(req).(proto.Message)
 	for at, url := range c.endpoints.URLs {
-		if uint32(at) == except || callspec.ForRequest(message).Needs(message, c.revisions[at].Known()).Revision > 0 {
+		if uint32(at) == except {
 			continue
 		}
 		if res, failed := try(transport.WithEndpoint(ctx, url), majorityTimeout, call, req); failed == nil && !isIsolated(res.header) {
@@ -173,8 +172,8 @@ func askMajority[Req, Res any](ctx context.Context, c *Client, except uint32, ca
 // reroute changes the endpoint or the connection after a failed try, if that may help.
 func (c *Client) reroute(at uint32, failed *Error) {
 	if failed.shouldFailOver() {
-		c.revisions[at].Forget()
 		if !failed.fromServer || failed.isolated {
+			c.revisions[at].Forget()
 			c.endpoints.Avoid(at, time.Now())
 			c.directory.Forget(at)
 		}

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -43,12 +42,10 @@ type Client struct {
 	directory *failover.Directory
 	// monitors and revisions have one element per endpoint.
 	monitors  []*failover.Monitor
-	revisions []*failover.Revision
+	revisions []*failover.RevisionCheck
 	budget    *budget
 	creates   *merge.Merger[*pendingCreate]
 	warnings  *warningLog
-	// orderedKeys is whether the response to the latest batch of creates allowed ordered keys.
-	orderedKeys atomic.Bool
 
 	rpc        *connect.Client
 	jobs       carillonv1connect.JobServiceClient
@@ -232,7 +229,7 @@ func (c *Client) connect(doer connecthttp.HTTPClient) {
 	c.spreader, c.directory = failover.NewSpreader(c.prober, c.spawn), failover.NewDirectory(c.prober, c.spawn)
 	for i := range uint32(len(c.endpoints.URLs)) {
 		c.monitors = append(c.monitors, failover.NewMonitor(i, c.prober, c.spawn))
-		c.revisions = append(c.revisions, failover.NewRevision(func(ctx context.Context) (uint32, error) { return c.fetchRevision(ctx, i) }))
+		c.revisions = append(c.revisions, failover.NewRevisionCheck(func(ctx context.Context) (bool, error) { return c.checkRevision(ctx, i) }))
 	}
 }
 

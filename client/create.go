@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -12,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
-	"github.com/carillon-scheduler/carillon/internal/api/callspec"
+	"github.com/carillon-scheduler/carillon/internal/api/jobid"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -66,7 +65,7 @@ func WithCreateBefore(deadline time.Time) CreateOption {
 // prevents duplicates while the job exists; the key also keeps a late retry from
 // recreating the job after another caller has deleted it.
 func (c *Client) CreateJob(
-	ctx context.Context, job *JobSpec, opts ...CreateOption,
+	ctx context.Context, job *carillonv1.JobSpec, opts ...CreateOption,
 ) (*carillonv1.JobReceipt, error) {
 	req := &carillonv1.CreateJobRequest{Job: jobtrace.With(ctx, job)}
 	for _, opt := range opts {
@@ -192,7 +191,7 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 // createBatch sends a batch and delivers the results. If the server rejects the whole
 // request as invalid, createBatch retries each half, so that one caller's bad job does
 // not fail the others. (Invalid UTF-8, for example, keeps the server from decoding the
-// request at all.) Likewise, only the jobs that are too new for the server are refused.
+// request at all.)
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlier ambiguity) {
 	ctx = trace.ContextWithSpanContext(ctx, batchSpan(batch))
 	if len(batch) == 1 {
@@ -207,7 +206,6 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlie
 	}
 	results, err := createItems(ctx, c, earlier.watch(merged), "", items)
 	var failed *Error
-	var old tooOldError
 	switch {
 	case err == nil:
 		c.creates.Expect(len(batch)) // callers that create in a loop
@@ -215,19 +213,6 @@ func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlie
 			c.report(result.GetWarnings())
 			receipt, refused := createResult(result)
 			batch[i].settled <- created{receipt: receipt, refused: earlier.correct(refused)}
-		}
-	case errors.As(err, &old) && strings.HasPrefix(old.need.Field, "items["):
-		earlier.seen = earlier.seen || errors.As(err, &failed) && !failed.NotApplied // part of a split batch was sent
-		var understood []*pendingCreate
-		for _, p := range batch {
-			if need := callspec.ForRequest(p.request).Needs(p.request, old.have); need.Revision > 0 {
-				p.settled <- created{err: earlier.correct(tooOld(need, old.have))}
-			} else {
-				understood = append(understood, p)
-			}
-		}
-		if len(understood) > 0 {
-			c.createBatch(ctx, understood, earlier)
 		}
 	case errors.As(err, &failed) && failed.fromServer && failed.Code == connect.CodeInvalidArgument:
 		half := len(batch) / 2
@@ -292,7 +277,9 @@ func (c *Client) BatchCreateJobs(ctx context.Context, req *carillonv1.BatchCreat
 		// With a request id, the server identifies a keyless item by that id and its
 		// index.
 		if req.GetRequestId() == "" && item.GetIdempotencyKey() == "" {
-			item.IdempotencyKey = c.newItemKey()
+			// The key is stored in the caller's request, and must identify the same job when
+			// another client sends that. So the time-ordered id is part of the key.
+			item.IdempotencyKey = jobid.NewKey()
 		}
 		items[i] = item
 		if job := jobtrace.With(ctx, item.GetJob()); job != item.GetJob() {

@@ -18,7 +18,7 @@ import (
 //
 // A server derives a missing job id by hashing the idempotency key, which scatters new
 // jobs over its store. If the caller chose neither, the client therefore sends a
-// time-ordered id. Servers of every version accept it, so a retry may go to any node.
+// time-ordered id.
 func identify(req *carillonv1.CreateJobRequest) {
 	if req.GetIdempotencyKey() == "" && needsID(req.GetJob()) {
 		req.Job = proto.CloneOf(req.GetJob())
@@ -75,17 +75,7 @@ func (s handlerScope) RunningJob() ownkey.Job {
 	return ownkey.Job{Tenant: s.execution.Tenant, Queue: s.execution.queue, ID: s.execution.jobID}
 }
 
-// newItemKey returns a key for an item of BatchCreateJobs. The key is stored in the caller's
-// request, and must identify the same job when any other client sends that. The id therefore
-// has to be part of the key, which only some servers understand.
-func (c *Client) newItemKey() string {
-	if c.orderedKeys.Load() {
-		return jobid.NewKey()
-	}
-	return newKey()
-}
-
 // needsID reports whether nothing in a job determines its id.
-func needsID(job *JobSpec) bool {
+func needsID(job *carillonv1.JobSpec) bool {
 	return job != nil && job.GetId() == "" && job.GetUniqueKey() == "" && job.GetDebounceKey() == ""
 }

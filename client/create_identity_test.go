@@ -12,7 +12,7 @@ import (
 
 func TestGeneratedIDsAscend(t *testing.T) {
 	in(t, func(t *testing.T, _ *faulty.Server, c *client.Client) {
-		shared, last := &client.JobSpec{Schedule: now()}, ""
+		shared, last := &carillonv1.JobSpec{Schedule: now()}, ""
 		for range 3 {
 			receipt, err := c.CreateJob(t.Context(), shared)
 			if err != nil || len(receipt.GetId()) != jobid.Len || receipt.GetId() <= last || shared.GetId() != "" {
@@ -32,30 +32,12 @@ func TestABatchIsSentAsItIsLeftForAnotherClientToRepeat(t *testing.T) {
 			}
 			return nil
 		})
-		item := &carillonv1.CreateJobRequest{Job: &client.JobSpec{Schedule: now()}}
+		item := &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Schedule: now()}}
 		if _, err := c.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{item}}); err != nil {
 			t.Fatal(err)
 		}
 		if got := (<-sent).Items[0]; got.GetIdempotencyKey() != item.GetIdempotencyKey() || got.GetJob().GetId() != item.GetJob().GetId() {
 			t.Errorf("sent %v, but the caller has %v", got, item)
-		}
-	})
-}
-
-func TestOrderedKeysAreNotSentToAServerThatHasNotAllowedThem(t *testing.T) {
-	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
-		s.After(func(_ context.Context, call faulty.Call) error {
-			if res, ok := call.Response.(*carillonv1.BatchCreateJobsResponse); ok {
-				res.AcceptsOrderedKeys = false
-			}
-			return nil
-		})
-		for range 2 {
-			item := &carillonv1.CreateJobRequest{Job: &client.JobSpec{Schedule: now()}}
-			_, err := c.BatchCreateJobs(t.Context(), &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{item}})
-			if _, isOrdered := jobid.FromKey(item.GetIdempotencyKey()); err != nil || isOrdered {
-				t.Fatalf("the key is %q, and the error %v", item.GetIdempotencyKey(), err)
-			}
 		}
 	})
 }

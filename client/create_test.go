@@ -60,7 +60,7 @@ func TestCreateWithIDSendsAKeyOfItsOwn(t *testing.T) {
 		}
 		named, batch := &carillonv1.BatchCreateJobsRequest{RequestId: "r"}, new(carillonv1.BatchCreateJobsRequest)
 		for _, req := range []*carillonv1.BatchCreateJobsRequest{named, batch} {
-			req.Items = []*carillonv1.CreateJobRequest{{Job: numbered(1).Spec()}, {Job: &client.JobSpec{Schedule: now()}}}
+			req.Items = []*carillonv1.CreateJobRequest{{Job: numbered(1).Spec()}, {Job: &carillonv1.JobSpec{Schedule: now()}}}
 			if _, err := c.BatchCreateJobs(t.Context(), req); err != nil {
 				t.Fatal(err)
 			}
@@ -403,7 +403,7 @@ func TestCallWithoutIdentityIsRepeatedOnlyIfNothingWasDone(t *testing.T) {
 func TestBatchCreateGivesAResultPerItem(t *testing.T) {
 	in(t, func(t *testing.T, s *faulty.Server, c *client.Client) {
 		req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{
-			{Job: numbered(1).Spec()}, {Job: &client.JobSpec{Queue: "no queue"}}, {Job: &client.JobSpec{Schedule: now()}},
+			{Job: numbered(1).Spec()}, {Job: &carillonv1.JobSpec{Queue: "no queue"}}, {Job: &carillonv1.JobSpec{Schedule: now()}},
 		}}
 		for range 2 {
 			results, err := c.BatchCreateJobs(t.Context(), req)

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -14,8 +13,7 @@ import (
 )
 
 // CreateAndWait creates a one-shot job as [Client.CreateJob] does, and waits for it as
-// [Client.WaitJob] does. A job that ends within 250 ms takes a single request, unless the
-// server is older than version 0.5.0.
+// [Client.WaitJob] does. A job that ends within 250 ms takes a single request.
 //
 //	receipt, e, err := c.CreateAndWait(ctx, client.Job{Queue: "images"}.Request())
 //
@@ -49,7 +47,7 @@ func (c *Client) CreateAndWait(
 }
 
 // createWithWait creates a job and waits only briefly, so that the caller soon has the
-// receipt. It does not wait if no node supports that.
+// receipt.
 func (c *Client) createWithWait(ctx context.Context, req *carillonv1.CreateJobRequest) (*carillonv1.CreateJobResponse, error) {
 	schedule := req.GetJob().GetSchedule()
 	if schedule.GetEvery() != nil || schedule.GetCron() != nil {
@@ -64,15 +62,6 @@ func (c *Client) createWithWait(ctx context.Context, req *carillonv1.CreateJobRe
 		Wait: durationpb.New(wait), PayloadFormat: req.GetPayloadFormat(),
 	}
 	identify(create)
-	ctx, cancel := c.bounded(ctx)
-	defer cancel()
-	var earlier ambiguity
-	res, err := unary(ctx, c, earlier.watch(standard), c.jobs.CreateJob, create)
-	if !errors.As(err, new(tooOldError)) {
-		return res, withIdentity(err, create)
-	}
-	// The identity stays the same, because an earlier try may have reached a newer node.
-	create.Wait, create.PayloadFormat = nil, 0
-	res, err = unary(ctx, c, standard, c.jobs.CreateJob, create)
-	return res, withIdentity(earlier.correctCall(err), create)
+	res, err := unary(ctx, c, standard, c.jobs.CreateJob, create)
+	return res, withIdentity(err, create)
 }

@@ -65,9 +65,10 @@
 //
 // # Older servers
 //
-// A request that uses a field which its node would ignore is sent to another address
-// instead. If every node that responds is too old, the call fails with
-// [ErrFailedPrecondition] and names the field.
+// The client needs a server of version 0.6.0 or later. It asks each node for its version
+// once, and sends requests only to those that are new enough. If there is none, a call
+// fails with [ErrServerTooOld]. The calls that inspect and operate the cluster and its
+// regions also work with an older server, because an upgrade needs them.
 //
 // # TLS and credentials
 //

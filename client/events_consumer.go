@@ -46,7 +46,7 @@ type ConsumerConfig struct {
 	Filter *carillonv1.EventFilter
 	// ReadFilter, if set, selects the events instead of the stored filter, which cannot
 	// change. It lets a new version of a program read further types of events from the
-	// same checkpoint. It is ignored while the server is too old to know those types.
+	// same checkpoint.
 	ReadFilter *carillonv1.EventFilter
 	// Start is where a new consumer begins. The default is after the newest event.
 	Start *carillonv1.EventStart
@@ -196,10 +196,6 @@ func (r *consumerRun) read(ctx context.Context, wait time.Duration) error {
 		Wait: durationpb.New(wait.Truncate(time.Millisecond) + time.Millisecond),
 	}
 	page, err := r.client.ReadEvents(ctx, req)
-	if r.config.ReadFilter != nil && errors.As(err, new(tooOldError)) {
-		req.Filter = r.stored.GetFilter()
-		page, err = r.client.ReadEvents(ctx, req)
-	}
 	if errors.Is(err, ErrCursorExpired) {
 		// The checkpoint may have been reset already, as it is by a restore.
 		moved, checkErr := r.followStored(ctx)

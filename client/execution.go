@@ -67,8 +67,7 @@ type Execution struct {
 	// Progress is the last value that an earlier attempt saved with SetProgress, or
 	// nil.
 	Progress []byte
-	// Backoff is the delay that the job's retry policy applies if this attempt fails, and that RetryAfter would replace. It is 0
-	// if the server is too old to report it.
+	// Backoff is the delay that the job's retry policy applies if this attempt fails, and that RetryAfter would replace.
 	Backoff time.Duration
 	// AttemptTimeout is the time limit for this attempt, counted from ReceivedTime, or 0
 	// if there is none. The handler's context has the corresponding deadline.
@@ -112,8 +111,8 @@ type Execution struct {
 	hasJournal bool
 	// keyScope is what the keys of durable steps derive from.
 	keyScope string
-	// isOrdered is whether the server has reached orderedLevel, and isReplay whether the lease has a receivedOrder.
-	isOrdered, isReplay              bool
+	// isReplay is whether the lease has a receivedOrder.
+	isReplay                         bool
 	uncountedAttempts, receivedOrder uint32
 	receivedAt                       time.Time
 
@@ -146,8 +145,8 @@ func newExecution(l *carillonv1.Lease, granted, now time.Time) *Execution {
 		Progress: l.GetProgress(), Backoff: l.GetBackoff().AsDuration(),
 		id: l.GetExecutionId(), jobID: l.GetJobId(), queue: l.GetQueue(), attempt: l.GetAttempt(),
 		token: l.GetLeaseToken(), lease: lease, deadline: granted.Add(lease), hasJournal: l.GetHasJournal(),
-		keyScope:  cmp.Or(l.GetKeyScope(), l.GetExecutionId()),
-		isOrdered: l.GetLevel() >= orderedLevel, uncountedAttempts: l.GetUncountedAttempts(), receivedAt: now,
+		keyScope:          cmp.Or(l.GetKeyScope(), l.GetExecutionId()),
+		uncountedAttempts: l.GetUncountedAttempts(), receivedAt: now,
 		isReplay: l.ReceivedOrder != nil, receivedOrder: l.GetReceivedOrder(), atMostOnce: l.GetAtMostOnce(),
 	}
 	if e.AttemptTimeout = l.GetAttemptTimeout().AsDuration(); e.AttemptTimeout > 0 {

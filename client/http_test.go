@@ -52,6 +52,7 @@ func dial(t testing.TB, address string, opts ...client.Option) *client.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	client.SkipVersionCheck(c)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)

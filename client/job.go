@@ -12,8 +12,6 @@ import (
 // Aliases for the protobuf messages that producers use most. Their fields and limits
 // are documented in package carillonv1.
 type (
-	// JobSpec is the API's form of a [Job]. All its fields are optional.
-	JobSpec = carillonv1.JobSpec
 	// RetryPolicy sets the number of attempts and the backoff between them, for a job
 	// or as the default of a queue. The built-in default is 20 attempts, with a delay
 	// that starts at 1 second and doubles up to 10 minutes.
@@ -128,8 +126,8 @@ func (j Job) Request() *carillonv1.CreateJobRequest {
 
 // Spec converts the job to its protobuf message. IdempotencyKey and CreateBefore are
 // not part of it.
-func (j Job) Spec() *JobSpec {
-	return &JobSpec{
+func (j Job) Spec() *carillonv1.JobSpec {
+	return &carillonv1.JobSpec{
 		Id: j.ID, Tenant: j.Tenant, Queue: j.Queue, Schedule: j.Schedule, CatchUp: j.CatchUp,
 		CatchUpWindow: duration(j.CatchUpWindow), Payload: j.Payload, ContentType: j.ContentType,
 		PayloadRef: j.PayloadRef, Labels: j.Labels, Headers: j.Headers, Priority: j.Priority,

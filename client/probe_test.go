@@ -110,6 +110,7 @@ func clientOf(t *testing.T, address string, opts ...Option) *Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	SkipVersionCheck(c)
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			t.Error(err)

@@ -151,7 +151,7 @@ func (c *Client) awaitResult(ctx context.Context, limit *durationpb.Duration, po
 		case pollErr == nil && (hasEnded(e) || time.Since(sent) >= wait/2):
 			last, failures = e, 0
 			continue
-		case pollErr == nil: // a node of version 0.1.0 does not wait
+		case pollErr == nil: // a node that is stopping ends the wait early
 			last = e
 		case errors.As(pollErr, &failed) && failed.retryable(true):
 			hint = failed.RetryAfter

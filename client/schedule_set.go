@@ -63,7 +63,7 @@ type scheduleSync struct {
 	set      ScheduleSet
 	markerID string
 	declared map[string]bool
-	specs    []*JobSpec
+	specs    []*carillonv1.JobSpec
 	created  []*carillonv1.Job
 }
 
@@ -113,7 +113,7 @@ func (s *scheduleSync) run(ctx context.Context) (applied bool, err error) {
 
 // write validates all jobs, and then puts the marker and the jobs.
 func (s *scheduleSync) write(ctx context.Context, marker *carillonv1.Job) error {
-	next := &JobSpec{
+	next := &carillonv1.JobSpec{
 		Id: s.markerID, Queue: marker.GetQueue(), Schedule: Every(neverDue),
 		Labels: map[string]string{scheduleVersionLabel: strconv.FormatInt(s.set.Version, 10)},
 	}
@@ -141,7 +141,7 @@ func (s *scheduleSync) write(ctx context.Context, marker *carillonv1.Job) error 
 }
 
 // validate returns the job that spec may replace, or nil.
-func (s *scheduleSync) validate(ctx context.Context, spec *JobSpec) (*carillonv1.Job, error) {
+func (s *scheduleSync) validate(ctx context.Context, spec *carillonv1.JobSpec) (*carillonv1.Job, error) {
 	current, err := s.get(ctx, spec.Id)
 	if err != nil {
 		return nil, err
@@ -193,7 +193,7 @@ func (s *scheduleSync) undo(ctx context.Context) error {
 	return nil
 }
 
-func (s *scheduleSync) replacement(current *carillonv1.Job, spec *JobSpec) *carillonv1.PutJobRequest {
+func (s *scheduleSync) replacement(current *carillonv1.Job, spec *carillonv1.JobSpec) *carillonv1.PutJobRequest {
 	return &carillonv1.PutJobRequest{
 		Id: spec.Id, Tenant: s.set.Tenant, Job: spec, ExpectedVersion: current.GetVersion(), MustNotExist: current == nil,
 	}

@@ -25,7 +25,7 @@ var ErrEarlierItemFailed = fmt.Errorf("an earlier item of the sequence failed: %
 
 type sequenceID struct{ tenant, queue, key string }
 
-func sequenceOf(job *JobSpec) sequenceID {
+func sequenceOf(job *carillonv1.JobSpec) sequenceID {
 	return sequenceID{cmp.Or(job.GetTenant(), "default"), cmp.Or(job.GetQueue(), "default"), job.GetSequenceKey()}
 }
 

@@ -74,15 +74,10 @@ func (s *slots) take(leases []*carillonv1.Lease) {
 	s.handling += len(leases)
 	s.holding += len(leases)
 	s.toSee = max(0, s.toSee-len(leases))
-	if slices.ContainsFunc(leases, isLastChance) {
+	if slices.ContainsFunc(leases, (*carillonv1.Lease).GetLastChance) {
 		s.toSee = s.prefetch
 	}
 	s.resize()
-}
-
-// isLastChance reports whether losing a lease would make its execution a dead letter. Servers before 0.5.0 do not say.
-func isLastChance(l *carillonv1.Lease) bool {
-	return l.GetLastChance() || l.GetMaxAttempts() > 0 && l.GetAttempt()-l.GetUncountedAttempts() >= l.GetMaxAttempts()
 }
 
 // handled records that a handler has returned, and settled that its completion is

@@ -33,7 +33,7 @@ func TrackStaleness(ctx context.Context) (context.Context, *Staleness) {
 }
 
 // Age returns the greatest age of the reads so far, or 0 if there were none. isKnown is
-// false if some replica could not tell its age, or the server is too old to report it.
+// false if some replica could not tell its age.
 func (s *Staleness) Age() (age time.Duration, isKnown bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

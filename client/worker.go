@@ -351,7 +351,12 @@ func (r *run) claims(ctx context.Context) error {
 		case needsCredentials(err) && r.worker.client.options.token != nil:
 			failures++
 			r.claimLoop.setRefusal(err)
-			r.logClaimDenial(err)
+			r.logClaimRefusal(claimDenied, err)
+			sleep(ctx, backoff(failures+4, 0))
+		case errors.Is(err, ErrServerTooOld):
+			failures++
+			r.claimLoop.setRefusal(err)
+			r.logClaimRefusal("cannot claim, retrying until the server is upgraded", err)
 			sleep(ctx, backoff(failures+4, 0))
 		case isFinal(err), isFirst && errors.Is(err, ErrTLS):
 			r.claimLoop.setRefusal(err)
@@ -436,15 +441,16 @@ func (r *run) logClaimFailure(failed *Error, address string, delay time.Duration
 	r.log.Warn("claim failed, retrying until the server responds", "error", failed, "next", address, "delay", delay)
 }
 
-// logClaimDenial logs a denied claim, at most once per denialLogInterval. It runs on the
-// claim loop's goroutine.
-func (r *run) logClaimDenial(err error) {
+const claimDenied = "claim denied, retrying until the credentials are accepted: the worker needs the worker role for all its queues"
+
+// logClaimRefusal logs why a claim is refused, at most once per denialLogInterval. It runs
+// on the claim loop's goroutine.
+func (r *run) logClaimRefusal(message string, err error) {
 	if time.Since(r.denialLogged) < denialLogInterval {
 		return
 	}
 	r.denialLogged = time.Now()
-	r.log.Error("claim denied, retrying until the credentials are accepted: the worker needs the worker role for all its queues",
-		"queues", r.worker.config.Queues, "error", err)
+	r.log.Error(message, "queues", r.worker.config.Queues, "error", err)
 }
 
 func (r *run) logClaimRecovery() {

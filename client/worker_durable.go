@@ -13,9 +13,6 @@ import (
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// orderedLevel is the state machine level from which a server orders the outcomes of durable calls.
-const orderedLevel = 5
-
 var _ journal.Scope = handlerScope{}
 
 // Attempt creates the state of the durable calls on first use, so that other handlers do not pay for it.
@@ -25,7 +22,7 @@ func (s handlerScope) Attempt() *journal.Attempt {
 	defer e.mu.Unlock()
 	if e.journal == nil {
 		e.journal = journal.NewAttempt(s, journal.Lease{
-			KeyScope: e.keyScope, IsOrdered: e.isOrdered, ReceivedOrder: e.receivedOrder, Start: e.receivedAt, Deadline: e.attemptDeadline,
+			KeyScope: e.keyScope, ReceivedOrder: e.receivedOrder, Start: e.receivedAt, Deadline: e.attemptDeadline,
 		})
 		if e.hasReturned {
 			e.journal.Close()
@@ -106,7 +103,7 @@ func (s handlerScope) Warn(message, step string) {
 
 // AttemptsLeft returns how many more attempts the job's retry policy allows if this one fails. Unlike
 // Attempt and MaxAttempts, it allows for the fresh set of attempts that follows a requeue, a
-// suspension or a new durable step. With a server before 0.5.0, it may be too low after those.
+// suspension or a new durable step.
 func (e *Execution) AttemptsLeft() uint32 {
 	counted := e.Attempt - min(e.uncountedAttempts, e.Attempt)
 	if calls := e.durableCalls(); calls != nil && calls.HasRecorded() {
@@ -137,8 +134,6 @@ func (e *Execution) settle(err error) error {
 	switch end := calls.Wait(err); {
 	case end.IsPermanent:
 		return NonRetryable(end.Failure)
-	case errors.Is(end.Failure, journal.ErrOldServer):
-		return &outdated{end.Failure}
 	case end.Failure != nil:
 		return end.Failure
 	case end.IsReplay && e.atMostOnce: // a release would make it a dead letter

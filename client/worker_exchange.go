@@ -12,7 +12,7 @@ import (
 // exchanger sends a busy worker's completions together with its next claim. It belongs
 // to the claim loop's goroutine.
 //
-// It is active while the server suggests it, which older servers never do. An exchange
+// It is active while the server suggests it. An exchange
 // is tried once. If it fails in any way, its parts are repeated as Complete and as Claim,
 // which are idempotent and already deal with outages, proxies, rate limits and denials.
 type exchanger struct {
@@ -79,7 +79,7 @@ func (x *exchanger) send(ctx context.Context, req *carillonv1.ExchangeRequest) (
 }
 
 // pause avoids exchanges for a while: briefly after an outage, and for longer if a proxy
-// or an older node behind a load balancer has refused the call.
+// has refused the call.
 func (x *exchanger) pause(err error) {
 	pause := exchangeRefusalPause
 	if failed, ok := errors.AsType[*Error](err); ok && failed.retryable(true) {

@@ -3,19 +3,14 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
-	"connectrpc.com/connect/v2"
-
-	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 func (s handlerScope) Load() (entries []*carillonv1.JournalEntry, status *carillonv1.JournalStatus, err error) {
 	c, e := s.run.worker.client, s.execution
-	if !e.hasJournal && e.isOrdered { // otherwise the request shows whether the server has journals at all
+	if !e.hasJournal {
 		return nil, nil, nil
 	}
 	req := &carillonv1.LoadJournalRequest{Id: e.id, LeaseToken: e.token, UnderstandsFailures: true}
@@ -34,17 +29,7 @@ func (s handlerScope) Load() (entries []*carillonv1.JournalEntry, status *carill
 		}
 		return nil
 	})
-	if lacksJournals(err) {
-		return nil, nil, fmt.Errorf("to use durable steps, %w (%v)", journal.ErrOldServer, err)
-	}
 	return entries, status, s.checkLease(err)
-}
-
-// lacksJournals reports whether err comes from a server that does not know LoadJournal, or whose cluster cannot use it yet.
-func lacksJournals(err error) bool {
-	failed, ok := errors.AsType[*Error](err)
-	return ok && (failed.Code == connect.CodeUnimplemented ||
-		failed.Code == connect.CodeFailedPrecondition && strings.Contains(failed.Message, "needs state machine level"))
 }
 
 // checkLease stops the attempt if err says that its lease has ended.
@@ -63,9 +48,6 @@ func (s handlerScope) Await(ctx context.Context, req *carillonv1.AwaitJournalReq
 	defer context.AfterFunc(e.ctx, cancel)()
 	err = retryTransient(ctx, func() (err error) {
 		res, err = unaryWaiting(s.run.atHome(ctx), c, req.GetWait().AsDuration(), c.journals.AwaitJournal, req)
-		if lacksJournals(err) { // the execution's shard has reached the level, so the others are about to
-			return &Error{Code: connect.CodeUnavailable, Message: err.Error()}
-		}
 		return err
 	})
 	if err != nil && s.Interrupted() != nil {

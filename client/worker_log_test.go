@@ -49,8 +49,8 @@ func TestWorkerSaysThatNoServerAnswers(t *testing.T) {
 			}
 		}
 		time.Sleep(30 * time.Second)
-		if now := said(); now != first || s.Calls("Claim") < 5 {
-			t.Errorf("after %d claims the log has more: %s", s.Calls("Claim"), now)
+		if now := said(); now != first || s.Calls("GetClock") < 5 { // each try begins with the version check
+			t.Errorf("after %d tries the log has more: %s", s.Calls("GetClock"), now)
 		}
 		s.Before(nil)
 		id := create(t, c, client.Job{ID: "a"})

@@ -47,7 +47,6 @@ func (s *logSender) signal() {
 
 // run sends lines until ctx ends.
 func (s *logSender) run(ctx context.Context) {
-	s.warnIfUnsupported(ctx)
 	for {
 		select {
 		case <-s.wake:
@@ -99,16 +98,5 @@ func (s *logSender) send(ctx context.Context, executions []*Execution, items []*
 		case e.log.Acknowledge(items[i].Logs[len(items[i].Logs)-1].Number):
 			s.enqueue(e)
 		}
-	}
-}
-
-// warnIfUnsupported reports a server that would ignore the lines without a word.
-func (s *logSender) warnIfUnsupported(ctx context.Context) {
-	const logsRevision = 3
-	ctx, cancel := context.WithTimeout(ctx, majorityTimeout)
-	defer cancel()
-	c := s.worker.client
-	if revision, err := c.revisions[c.endpoints.Current()].Refresh(ctx); err == nil && revision < logsRevision {
-		s.log.Warn("the server is too old to store logs; upgrade it")
 	}
 }

@@ -116,7 +116,7 @@ func (r *run) start(ctx context.Context, claimed *carillonv1.ClaimResponse, sent
 		r.metrics().waits(d.execution, 1)
 		if r.runQueue.join(d) {
 			r.begin(d)
-		} else if isLastChance(lease) && r.runQueue.remove(d.execution) != nil {
+		} else if lease.GetLastChance() && r.runQueue.remove(d.execution) != nil {
 			r.giveBack(d)
 			r.exchanger.follow(false) // until the release arrives, a crash would make it a dead letter
 		}

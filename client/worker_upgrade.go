@@ -2,17 +2,15 @@ package client
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/internal/api/errorinfo"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
-// outdated marks a failure that a newer version of the worker, or of the server, may not have.
+// outdated marks a failure that a newer version of the worker may not have.
 type outdated struct{ error }
 
 func (e *outdated) Unwrap() error { return e.error }
@@ -25,10 +23,6 @@ func (r *run) waitForUpgrade(ctx context.Context, e *Execution, failed *carillon
 	wait := r.worker.config.WaitForUpgrade
 	failed.WaitForUpgrade = durationpb.New(wait)
 	if r.upgradeWarnings.Allow(e.handlerName, time.Minute) {
-		message := "the job waits for a newer worker"
-		if strings.Contains(failed.Error, journal.ErrOldServer.Error()) {
-			message = "the job waits for a newer server"
-		}
-		Logger(ctx).Warn(message, "job", e.jobID, "error", failed.Error, "limit", wait)
+		Logger(ctx).Warn("the job waits for a newer worker", "job", e.jobID, "error", failed.Error, "limit", wait)
 	}
 }

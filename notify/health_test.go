@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/carillon-scheduler/carillon/client"
+	"github.com/carillon-scheduler/carillon/internal/testutil/testrpc"
 )
 
 type panickingDestination struct{}
@@ -37,7 +38,7 @@ func TestIncidentsThatAQuarantineRefusesStayUnsaved(t *testing.T) {
 		_, _ = io.WriteString(w, `{"code":"failed_precondition","message":"the cluster was restored from a backup and is in quarantine"}`)
 	}))
 	defer server.Close()
-	c, err := client.New(server.URL, client.WithTransport(server.Client()))
+	c, err := client.New(server.URL, client.WithTransport(testrpc.SkipVersionCheck(server.Client())))
 	check(t, err)
 	defer c.Close()
 	state := &incidents{changed: true}

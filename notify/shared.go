@@ -162,7 +162,8 @@ func (s *sharedStore) save(ctx context.Context, from *incidents, isSending bool)
 	switch {
 	case errors.Is(err, client.ErrVersionConflict), errors.Is(err, client.ErrAlreadyExists), errors.Is(err, client.ErrNotFound):
 		return errConflict
-	case errors.Is(err, client.ErrFailedPrecondition) && !strings.Contains(err.Error(), "in quarantine"):
+	case errors.Is(err, client.ErrFailedPrecondition) && !errors.Is(err, client.ErrServerTooOld) &&
+		!strings.Contains(err.Error(), "in quarantine"):
 		// For example, a one-shot job has taken the id. A quarantine ends, so the checkpoint waits for that instead.
 		if !s.isRefused {
 			s.log.Error("cannot save the shared incidents, so messages may be repeated; delete the job to have it replaced", "job", s.id, "error", err)

@@ -19,7 +19,7 @@ func TestBatchesGetAscendingIDsThatAnotherClientCanRepeat(t *testing.T) {
 		}
 		return results
 	}
-	job, other := &client.JobSpec{Schedule: client.After(time.Hour)}, srv.NewClient()
+	job, other := &carillonv1.JobSpec{Schedule: client.After(time.Hour)}, srv.NewClient()
 	for batch := range 2 {
 		req := &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{Job: job}, {Job: job}}}
 		first := send(srv.Client(), req)
@@ -28,9 +28,8 @@ func TestBatchesGetAscendingIDsThatAnotherClientCanRepeat(t *testing.T) {
 				t.Errorf("batch %d created %+v, and its repetition %+v", batch, first[i], again)
 			}
 		}
-		// The first response tells the client that it may use ordered keys.
 		a, b := first[0].Receipt.ID, first[1].Receipt.ID
-		if isOrdered := len(a) == jobid.Len && a < b; isOrdered != (batch > 0) {
+		if isOrdered := len(a) == jobid.Len && a < b; !isOrdered {
 			t.Errorf("batch %d has the ids %q and %q", batch, a, b)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/carillon-scheduler/carillon/client"
 	"github.com/carillon-scheduler/carillon/internal/text/userinput"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // maxJobValues limits the JSON values of a job outside its payloads. The largest valid workflow has fewer than half as many.
@@ -23,7 +23,7 @@ var (
 )
 
 // decodeJob decodes the job column as the REST API decodes a job.
-func decodeJob(text []byte) (*client.JobSpec, error) {
+func decodeJob(text []byte) (*carillonv1.JobSpec, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("job is not valid UTF-8")
 	}
@@ -36,7 +36,7 @@ func decodeJob(text []byte) (*client.JobSpec, error) {
 	if err := checkExpansion(text); err != nil {
 		return nil, err
 	}
-	job := new(client.JobSpec)
+	job := new(carillonv1.JobSpec)
 	document, invalid := userinput.Canonical(text, job.ProtoReflect().Descriptor())
 	if invalid != nil {
 		return nil, fmt.Errorf("job is malformed: %w", invalid)

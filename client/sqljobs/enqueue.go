@@ -15,6 +15,7 @@ import (
 	"github.com/carillon-scheduler/carillon/client/internal/jobtrace"
 	"github.com/carillon-scheduler/carillon/client/internal/journal"
 	"github.com/carillon-scheduler/carillon/client/internal/ownkey"
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
 // One INSERT, and one batch of the relay, has at most this many rows and bytes of JSON.
@@ -141,7 +142,7 @@ func (j *Jobs) encodeJob(ctx context.Context, job client.Job, sequenceKey string
 }
 
 // checkRow checks a job, whose definition is spec, together with the keys of its row.
-func (j *Jobs) checkRow(job client.Job, spec *client.JobSpec, sequenceKey string) error {
+func (j *Jobs) checkRow(job client.Job, spec *carillonv1.JobSpec, sequenceKey string) error {
 	if !job.CreateBefore.IsZero() {
 		return errors.New("create_before cannot be used, because the relay sets it")
 	}

@@ -77,7 +77,7 @@ func TestEnqueueAgreesWithTheServerOnOptionsAndSteps(t *testing.T) {
 		f.must(json.Unmarshal(text, &cases))
 		for _, c := range cases {
 			for i, want := range []error{nil, client.ErrInvalid} {
-				job := new(client.JobSpec)
+				job := new(carillonv1.JobSpec)
 				f.must(protojson.Unmarshal(c[i+1], job))
 				err := sqljobs.CheckJob(job, 256<<10)
 				_, serverErr := f.server().Client().CreateJob(f.Context(), job)

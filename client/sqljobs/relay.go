@@ -85,8 +85,8 @@ func (j *Jobs) NewRelay(db *sql.DB, c *client.Client, config RelayConfig) *Relay
 
 // Run relays rows until ctx is cancelled. It then finishes its current batches and returns nil.
 //
-// It fails at the start if it cannot read the outbox, if its credentials are refused, or if the cluster is below state machine level 3.
-// It waits for a server that is unavailable and a database that is read-only, and logs and outlasts every later failure.
+// It fails at the start if it cannot read the outbox, or if its credentials are refused.
+// It waits for a server that is unavailable or too old and a database that is read-only, and logs and outlasts every later failure.
 func (r *Relay) Run(ctx context.Context) error {
 	if err := r.start(ctx); err != nil && ctx.Err() == nil {
 		return err
@@ -159,9 +159,7 @@ func (r *Relay) start(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, maxFailurePause) // so that a wrong address is reported soon
 		defer cancel()
 		err = probe(ctx, r.client, "", "")
-		if isTooOld(err) {
-			err = fmt.Errorf("the outbox needs a cluster at state machine level 3: %w", err)
-		} else if !errors.Is(err, client.ErrUnauthenticated) && !errors.Is(err, client.ErrPermissionDenied) && !errors.Is(err, client.ErrTLS) {
+		if !errors.Is(err, client.ErrUnauthenticated) && !errors.Is(err, client.ErrPermissionDenied) && !errors.Is(err, client.ErrTLS) {
 			return err
 		}
 		return nil

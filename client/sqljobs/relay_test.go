@@ -440,25 +440,6 @@ func TestARelayOutlastsAFailingDatabase(t *testing.T) {
 	})
 }
 
-func TestARelayRefusesAClusterBelowLevel3(t *testing.T) {
-	onEachDatabase(t, func(f *fixture) {
-		f.enqueue(named("early"))
-		api := f.server().NewClient(client.WithTransport(interceptor(func(int, func() (*http.Response, error)) (*http.Response, error) {
-			body, err := (&carillonv1.BatchCreateJobsResponse{Results: []*carillonv1.BatchCreateJobsResult{{
-				Result: &carillonv1.BatchCreateJobsResult_Error{Error: &carillonv1.ItemError{
-					Code: "failed_precondition", Message: "create_before needs state machine level 3",
-				}},
-			}}}).MarshalVT()
-			header := http.Header{"Content-Type": {"application/proto"}}
-			return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(strings.NewReader(string(body)))}, err
-		})))
-		err := f.jobs.NewRelay(f.db, api, sqljobs.RelayConfig{}).Run(f.Context())
-		if !errors.Is(err, client.ErrFailedPrecondition) || !strings.Contains(err.Error(), "the outbox needs") || f.rows("")[0].Tries != 0 {
-			f.Errorf("the relay returned %v and left %+v", err, f.rows(""))
-		}
-	})
-}
-
 // scrape returns a relay's metrics by name, followed by the value of any label.
 func (f *fixture) scrape(r *sqljobs.Relay) map[string]float64 {
 	registry := prometheus.NewPedanticRegistry()

@@ -125,16 +125,16 @@ func (r *claimedRow) postponed(err error) outcome {
 	return outcome{state: Pending, reason: reasonOf(err), delay: delay, clearsDeadline: r.ownsDeadline && createdNothing(err)}
 }
 
-// probe sends a create whose deadline has long passed. Like a real one it needs credentials, a quorum and a server that knows
-// deadlines, but it creates nothing and puts no row at risk of becoming ambiguous. Any decision about the item counts as success.
+// probe sends a create whose deadline has long passed. Like a real one it needs credentials and a quorum, but it creates nothing
+// and puts no row at risk of becoming ambiguous. Any decision about the item counts as success.
 func probe(ctx context.Context, c *client.Client, tenant, queue string) error {
 	results, err := c.BatchCreateJobs(ctx, &carillonv1.BatchCreateJobsRequest{Items: []*carillonv1.CreateJobRequest{{
-		Job: &client.JobSpec{Tenant: tenant, Queue: queue}, IdempotencyKey: jobid.NewKey(), CreateBefore: timestamppb.New(time.UnixMilli(1)),
+		Job: &carillonv1.JobSpec{Tenant: tenant, Queue: queue}, IdempotencyKey: jobid.NewKey(), CreateBefore: timestamppb.New(time.UnixMilli(1)),
 	}}})
 	if err != nil {
 		return err
 	}
-	if err = results[0].Err; isUnavailable(err) || isTooOld(err) {
+	if err = results[0].Err; isUnavailable(err) {
 		return err
 	}
 	return nil
@@ -147,11 +147,6 @@ func createdNothing(err error) bool {
 
 func isUnavailable(err error) bool {
 	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
-}
-
-// isTooOld reports whether the server, or the cluster's state machine level, lacks create_before.
-func isTooOld(err error) bool {
-	return errors.Is(err, client.ErrFailedPrecondition) && !errors.Is(err, client.ErrCreateDeadline) && strings.Contains(err.Error(), "create_before")
 }
 
 // reasonOf returns an error's text in a form that every database can store.

@@ -139,7 +139,7 @@ func TestLargeBatchesPassThroughNginx(t *testing.T) {
 		c, data := s.client(s.url), make([]byte, 250_000)
 		batch := &carillonv1.BatchCreateJobsRequest{RequestId: "once"}
 		for range jobs {
-			batch.Items = append(batch.Items, &carillonv1.CreateJobRequest{Job: &client.JobSpec{Payload: data[:60_000]}})
+			batch.Items = append(batch.Items, &carillonv1.CreateJobRequest{Job: &carillonv1.JobSpec{Payload: data[:60_000]}})
 		}
 		split := must(c.BatchCreateJobs(s.ctx, batch))
 		for i, whole := range must(s.client("http://"+s.node).BatchCreateJobs(s.ctx, batch)) {

@@ -17,7 +17,7 @@ const (
 	// Isolated means that the node reports that it cannot reach a majority.
 	Isolated
 	// Degraded means that the node cannot serve some shards, which may be true of every
-	// node. It is all that an isolated node of an older release reveals.
+	// node.
 	Degraded
 	// Healthy means none of the above.
 	Healthy

@@ -6,57 +6,44 @@ import (
 	"time"
 )
 
-const (
-	// trustFor is how long a node's revision is relied on. It bounds how long a rollback
-	// goes unnoticed if no call fails during it.
-	trustFor = time.Minute
-	// recheckAfter is how soon a node that was too old is asked again.
-	recheckAfter = time.Second
-)
+// recheckAfter is how soon a node that was too old is asked again.
+const recheckAfter = time.Second
 
-// Revision caches the API revision of one node.
-type Revision struct {
-	fetch func(context.Context) (uint32, error)
-	// fetching is a lock that a waiter can give up on. Concurrent callers share a fetch.
-	fetching chan struct{}
-	last     atomic.Pointer[observation]
+// RevisionCheck remembers whether one node is new enough for the client.
+type RevisionCheck struct {
+	ask       func(context.Context) (bool, error)
+	hasPassed atomic.Bool
+	// asking is a lock that a waiter can give up on, so that concurrent callers share a request. It guards failedAt.
+	asking   chan struct{}
+	failedAt time.Time
 }
 
-type observation struct {
-	revision uint32
-	at       time.Time
+// NewRevisionCheck returns a check that the node passes once ask returns true.
+func NewRevisionCheck(ask func(context.Context) (bool, error)) *RevisionCheck {
+	return &RevisionCheck{ask: ask, asking: make(chan struct{}, 1)}
 }
 
-// NewRevision returns an empty cache of the result of fetch.
-func NewRevision(fetch func(context.Context) (uint32, error)) *Revision {
-	return &Revision{fetch: fetch, fetching: make(chan struct{}, 1)}
-}
+// HasPassed reports whether the node is known to be new enough. It does not block.
+func (r *RevisionCheck) HasPassed() bool { return r.hasPassed.Load() }
 
-// Known returns the revision that the node is known to have at least. It does not block.
-func (r *Revision) Known() uint32 {
-	if last := r.last.Load(); last != nil && time.Since(last.at) < trustFor {
-		return last.revision
-	}
-	return 1
-}
-
-// Refresh returns the node's revision, which it fetches unless it has just done so.
-func (r *Revision) Refresh(ctx context.Context) (uint32, error) {
+// Check reports whether the node is new enough. It asks the node, unless that has passed already or has just failed.
+func (r *RevisionCheck) Check(ctx context.Context) (bool, error) {
 	select {
-	case r.fetching <- struct{}{}:
-		defer func() { <-r.fetching }()
+	case r.asking <- struct{}{}:
+		defer func() { <-r.asking }()
 	case <-ctx.Done():
-		return 0, ctx.Err()
+		return false, ctx.Err()
 	}
-	if last := r.last.Load(); last != nil && time.Since(last.at) < recheckAfter {
-		return last.revision, nil
+	if hasPassed := r.HasPassed(); hasPassed || time.Since(r.failedAt) < recheckAfter {
+		return hasPassed, nil
 	}
-	revision, err := r.fetch(ctx)
-	if err == nil {
-		r.last.Store(&observation{revision, time.Now()})
+	hasPassed, err := r.ask(ctx)
+	if err == nil && !hasPassed {
+		r.failedAt = time.Now()
 	}
-	return revision, err
+	r.hasPassed.Store(hasPassed)
+	return hasPassed, err
 }
 
-// Forget empties the cache, because the node may be restarting with another version.
-func (r *Revision) Forget() { r.last.Store(nil) }
+// Forget makes the next call check again, because the node may be restarting with another version.
+func (r *RevisionCheck) Forget() { r.hasPassed.Store(false) }

@@ -94,9 +94,6 @@ func Begin(ctx context.Context) (*Call, error) {
 	if err := scope.Interrupted(); err != nil {
 		a.fail(err, false)
 	}
-	if !a.lease.IsOrdered && len(a.goroutines.byID) > 1 {
-		a.fail(fmt.Errorf("to make durable calls from several goroutines, %w", ErrOldServer), false)
-	}
 	err = a.halt() // all the calls that waited for the load share its failure
 	a.mu.Unlock()
 	if err != nil {
@@ -269,8 +266,7 @@ func (c *Call) Await(item *carillonv1.RecordJournalItem) (*carillonv1.JournalEnt
 	if err != nil {
 		return nil, err
 	}
-	// A server without AwaitJournal finishes a pending entry when it is recorded again.
-	if isNew || !c.attempt.lease.IsOrdered && isPending(c.entry()) {
+	if isNew {
 		if err := c.write(item); err != nil {
 			return nil, err
 		}

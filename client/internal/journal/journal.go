@@ -24,8 +24,6 @@ var (
 	ErrSuspended = errors.New("the execution is suspended")
 	// ErrCancelled is durable.ErrCancelled.
 	ErrCancelled = errors.New("the execution was cancelled, and may clean up")
-	// ErrOldServer is the failure of an attempt that needs more than its server supports.
-	ErrOldServer = errors.New("upgrade the server to 0.5.0")
 
 	errReturned = errors.New("durable call after the handler has returned")
 )
@@ -63,8 +61,6 @@ type Scope interface {
 type Lease struct {
 	// KeyScope is what the keys of functions derive from.
 	KeyScope string
-	// IsOrdered is whether the server orders outcomes and records failures. Otherwise only sequential calls without policies work.
-	IsOrdered bool
 	// ReceivedOrder is that of the latest suspension.
 	ReceivedOrder uint32
 	// Start is when the attempt began, and Deadline is that of the handler's context, if it has one.

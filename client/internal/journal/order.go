@@ -97,9 +97,6 @@ func (a *Attempt) releaseNext() bool {
 	switch {
 	case !ok:
 		return false
-	case !a.lease.IsOrdered:
-		a.scope.EndReplay()
-		a.decide(next, nil)
 	case next != nil && next.phase == writing, !a.knowsAllBefore(before), isRecorded && a.expectsRequestBefore(before):
 	case len(a.suspended) > 0 && (next == nil || slices.Contains(a.suspended, next)):
 		a.suspend() // a branch that has been suspended must receive this outcome first, in the next attempt

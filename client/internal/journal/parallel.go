@@ -25,9 +25,6 @@ type fork struct {
 
 // Parallel is durable.Parallel.
 func (c *Call) Parallel(branches []func(context.Context) error) error {
-	if !c.attempt.lease.IsOrdered {
-		return c.Fail(fmt.Errorf("to use durable.Parallel, %w", ErrOldServer))
-	}
 	forks := make([]*fork, len(branches))
 	for i, run := range branches {
 		forks[i] = &fork{ctx: c.ctx, branch: &Branch{parent: c.branch}, run: run}

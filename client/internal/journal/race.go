@@ -30,8 +30,6 @@ func (c *Call) Race(branches []func(context.Context) error) (winner int, err err
 		r.winner, err = strconv.Atoi(string(entry.GetResult()))
 	}
 	switch {
-	case !c.attempt.lease.IsOrdered:
-		return -1, c.Fail(fmt.Errorf("to use durable.Race, %w", ErrOldServer))
 	case entry != nil && (err != nil || r.winner < 0 || r.winner >= len(branches)):
 		return -1, c.Fail(fmt.Errorf("the recorded winner %.20q is not one of the %d branches", entry.GetResult(), len(branches)))
 	case len(branches) == 0:

@@ -54,7 +54,7 @@ func (c *Call) Run(step Step) (*carillonv1.JournalEntry, error) {
 // wasCancelledByHandler reports whether a step has ended without an outcome only because the handler has cancelled its context.
 func (c *Call) wasCancelledByHandler() bool {
 	a := c.attempt
-	if !errors.Is(c.ctx.Err(), context.Canceled) || !a.lease.IsOrdered || a.scope.Interrupted() != nil {
+	if !errors.Is(c.ctx.Err(), context.Canceled) || a.scope.Interrupted() != nil {
 		return false
 	}
 	a.mu.Lock()
@@ -94,12 +94,9 @@ func (c *Call) callOnce(step Step) error {
 	if err != nil {
 		return c.FailPermanently(err)
 	}
-	previous, isOrdered := c.entry(), c.attempt.lease.IsOrdered
+	previous := c.entry()
 	if policy == nil {
 		policy = previous.GetPolicy() // a deployment has removed it
-	}
-	if policy != nil && !isOrdered {
-		return c.Fail(fmt.Errorf("to give a step a policy, %w", ErrOldServer))
 	}
 	if c.isStopped(policy) {
 		return c.contextError(policy)
@@ -124,7 +121,7 @@ func (c *Call) callOnce(step Step) error {
 			return c.FailPermanently(err)
 		}
 		item.Entry = &carillonv1.RecordJournalItem_Run{Run: &carillonv1.JournalRun{Result: result, Policy: policy, RunTime: runTime}}
-	case policy == nil && (isStopped || !isOrdered || wraps(err, ErrSuspended)):
+	case policy == nil && (isStopped || wraps(err, ErrSuspended)):
 		c.NoteError(err)
 		return err
 	case isStopped:

@@ -75,8 +75,6 @@ func (a *Attempt) wait() {
 	}
 	switch {
 	case a.retryIfDue(waits):
-	case !a.lease.IsOrdered:
-		a.suspend()
 	case isBusy || a.hasRacingGoroutine():
 		a.stopLingering()
 		a.poll(longWait)

@@ -1,6 +1,6 @@
 // Package callspec reads the facts that the proto files declare about each call of the public API; see
 // proto/carillon/v1/options.proto. The server derives authorization, auditing and limits from them, and the client derives which
-// calls it may retry and which fields it must not send to an older server. Everything in it is safe for concurrent use.
+// calls it may retry. Everything in it is safe for concurrent use.
 package callspec
 
 import (
@@ -17,9 +17,13 @@ import (
 	v1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
+// Revision is the revision of the API that this build serves. Every release has its own, starting with 1.
+const Revision = 6
+
 // Call holds the facts about one call, with the fields that they name resolved. It must not be modified.
 type Call struct {
 	*v1.CallFacts
+	Service protoreflect.Name
 	// MaxRequestBytes is the limit that the call's service declares, or 0 if the service carries payloads.
 	MaxRequestBytes int
 	// PageSize is the request's field page_size, or nil.
@@ -33,7 +37,6 @@ type Call struct {
 	Key Field
 
 	retryIfSet, retryUnlessSet Field
-	additions                  additions
 }
 
 // Of returns the facts about a method. It fails if they are missing or incomplete, or name a field that the request lacks.
@@ -56,11 +59,11 @@ func Of(method protoreflect.MethodDescriptor) (*Call, error) {
 	kind, name, _ := strings.Cut(facts.Target, "/")
 	c := &Call{
 		CallFacts:       facts,
+		Service:         method.Parent().Name(),
 		MaxRequestBytes: int(proto.GetExtension(method.Parent().Options(), v1.E_MaxRequestKib).(uint32)) << 10,
 		PageSize:        method.Input().Fields().ByName("page_size"),
 		Kind:            kind, Name: field(strings.Trim(name, "{}")), Tenant: field(facts.TenantField), Queue: field(facts.QueueField),
 		Key: field(facts.RetryKey), retryIfSet: field(facts.RetryIfSet), retryUnlessSet: field(facts.RetryUnlessSet),
-		additions: additionsOf(method.Input()),
 	}
 	return c, errors.Join(errs...)
 }

@@ -102,46 +102,20 @@ func TestWhetherARetryIsSafeCanDependOnTheRequest(t *testing.T) {
 	}
 }
 
-func TestARequestNeedsTheRevisionOfItsNewestPart(t *testing.T) {
-	for _, c := range []struct {
-		request string
-		want    Need
-	}{
-		{`CreateJob job {queue: "q" retry {max_attempts: 1}}`, Need{}},
-		{`CreateJob job {payload_text: ""}`, Need{2, "job.payload_text"}},
-		{`BatchCreateJobs with_details: true items {} items {job {retry {max_elapsed {}}}}`, Need{2, "items[1].job.retry.max_elapsed"}},
-		{`ListExecutions label: "a"`, Need{2, "label"}},
-		{`PurgeDeadLetters filter {reason: DEAD_REASON_RESTORED}`, Need{2, "filter.reason = DEAD_REASON_RESTORED"}},
-		{`PreviewSchedule schedule {cron {dialect: CRON_DIALECT_STANDARD}}`, Need{}},
-		{`PreviewSchedule schedule {cron {dialect: CRON_DIALECT_QUARTZ}}`, Need{2, "schedule.cron.dialect = CRON_DIALECT_QUARTZ"}},
-		{`UpdateJob update_mask {paths: ["labels.a.b", "nothing", "retry"]} job {strict_overlap: false}`, Need{}},
-		{`UpdateJob update_mask {paths: "retry.maxElapsed"}`, Need{2, "retry.maxElapsed in update_mask"}},
-		{`GetJob max_staleness {}`, Need{}},
-		{`GetJob max_staleness {} stale: true`, Need{2, "max_staleness"}},
-		{`CreateQueue queue {backlog {dead: 1}}`, Need{}},
-		{`Claim max_bytes: 1`, Need{}},
-		{`Complete items {succeeded {result_json: "1"}}`, Need{2, "items[0].succeeded.result_json"}},
-		{`PutBinding binding {jwt {}}`, Need{3, "binding.jwt"}},
-	} {
-		req := request(t, c.request)
-		for revision := uint32(1); revision <= Revision; revision++ {
-			if revision == c.want.Revision {
-				c.want = Need{}
-			}
-			if got := ForRequest(req).Needs(req, revision); got != c.want {
-				t.Errorf("%s at revision %d: %v, want %v", c.request, revision, got, c.want)
-			}
-		}
-	}
-}
-
-// BenchmarkCreateJob measures what a client adds to a create when it does not know the server's revision.
+// BenchmarkCreateJob measures what a client adds to a create.
 func BenchmarkCreateJob(b *testing.B) {
 	req := request(b, `CreateJob idempotency_key: "k" job {queue: "q" payload: "p" schedule {delay {}}}`)
 	b.ReportAllocs()
 	for b.Loop() {
-		if call := ForRequest(req); !call.IsSafeToRetry(req) || call.Needs(req, 1) != (Need{}) {
+		if call := ForRequest(req); !call.IsSafeToRetry(req) {
 			b.Fatal("wrong result")
 		}
 	}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
 }

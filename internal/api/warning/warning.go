@@ -15,8 +15,7 @@ import (
 // Header is the response header that holds one warning, as a JSON object in printable ASCII.
 const Header = "Carillon-Warning"
 
-// FeaturesHeader is in every response to GetClock from a server that is newer than version 0.1.0, and so has warnings and
-// the other job features. The value is the highest state machine level that the server supports.
+// FeaturesHeader is in every response to GetClock. The value is the highest state machine level that the server supports.
 const FeaturesHeader = "Carillon-Max-Level"
 
 // PayloadWithheld is the code of the warning that a response is redacted because the audit log is unavailable, and not for lack of

@@ -3,16 +3,23 @@ package testrpc
 
 import (
 	"context"
+	"math"
 	"net/http"
+	"net/http/httptest"
 	"path"
+	"strings"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
+
+	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
+	"github.com/carillon-scheduler/carillon/proto/carillon/v1/carillonv1connect"
 )
 
 // Client returns a client for the server at url, which accepts responses of any size.
 func Client(doer connecthttp.HTTPClient, url string, options ...connecthttp.Option) *connect.Client {
-	return connect.NewClient(connecthttp.NewTransport(doer, url, append([]connecthttp.Option{connecthttp.WithReadMaxBytes(0)}, options...)...))
+	options = append([]connecthttp.Option{connecthttp.WithReadMaxBytes(0)}, options...)
+	return connect.NewClient(connecthttp.NewTransport(doer, url, options...))
 }
 
 // Service returns the path and the handler of a service. register is its generated function, and service must implement S.
@@ -41,6 +48,22 @@ func Unary[Req, Res any](procedure string, handle func(context.Context, *Req) (*
 	server := connect.NewServer()
 	server.Register(connect.Method{Spec: connect.Spec{Procedure: procedure}, Handler: serve})
 	return mount(server)
+}
+
+// SkipVersionCheck returns a transport for the SDK that responds to its version check, and gives all other requests to next.
+func SkipVersionCheck(next connecthttp.HTTPClient) connecthttp.HTTPClient { return unchecked{next} }
+
+type unchecked struct{ next connecthttp.HTTPClient }
+
+func (u unchecked) Do(r *http.Request) (*http.Response, error) {
+	if !strings.HasSuffix(r.URL.Path, carillonv1connect.ClusterServiceGetClockProcedure) {
+		return u.next.Do(r)
+	}
+	w := httptest.NewRecorder()
+	Unary(r.URL.Path, func(context.Context, *carillonv1.GetClockRequest) (*carillonv1.GetClockResponse, error) {
+		return &carillonv1.GetClockResponse{ApiRevision: math.MaxUint32}, nil
+	}).ServeHTTP(w, r)
+	return w.Result(), nil
 }
 
 func mount(server *connect.Server) http.Handler {

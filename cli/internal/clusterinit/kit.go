@@ -2,6 +2,7 @@ package clusterinit
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -94,7 +95,7 @@ func readLayout(dir string) (l layout, err error) {
 	if err = decoder.Decode(&l); err == nil && (!l.exists() || !json.Valid(text)) {
 		err = errors.New("expected one JSON object with a list of nodes")
 	}
-	if err != nil {
+	if err = cmp.Or(usertext.CheckUTF8(text), err); err != nil {
 		return l, damagedKit(fmt.Errorf("%s: %w", path, err))
 	}
 	return l, nil

@@ -92,7 +92,7 @@ func readContexts(path string) (*Contexts, error) {
 	var syntax *json.SyntaxError
 	if err = json.Unmarshal(text, new(json.RawMessage)); errors.As(err, &syntax) {
 		err = fmt.Errorf("line %d is not valid JSON", 1+bytes.Count(text[:syntax.Offset], []byte("\n")))
-	} else {
+	} else if err = usertext.CheckUTF8(text); err == nil {
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.DisallowUnknownFields()
 		err = decoder.Decode(f)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/carillon-scheduler/carillon/cron"
+	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 	carillonv1 "github.com/carillon-scheduler/carillon/proto/carillon/v1"
 )
 
@@ -94,7 +95,7 @@ func Convert(name string, content []byte, options Options) (*Result, error) {
 	c := newConversion(options)
 	text, err := decode(content)
 	if err == nil {
-		err = checkUTF8(text)
+		err = usertext.CheckUTF8([]byte(text))
 	}
 	if err != nil {
 		return nil, err

@@ -3,9 +3,7 @@ package convert
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/carillon-scheduler/carillon/internal/text/usertext"
 )
@@ -19,15 +17,4 @@ func decode(content []byte) (string, error) {
 	}
 	text, err := usertext.Decode(content)
 	return lineEnds.Replace(string(text)), err
-}
-
-// checkUTF8 names the first line that is not UTF-8.
-func checkUTF8(text string) error {
-	number := 0
-	for line := range strings.Lines(text) {
-		if number++; !utf8.ValidString(line) {
-			return fmt.Errorf(`line %d is not valid UTF-8; save the file as UTF-8, or in Excel as "CSV UTF-8"`, number)
-		}
-	}
-	return nil
 }

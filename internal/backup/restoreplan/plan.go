@@ -196,6 +196,9 @@ func Read(path string) (Plan, error) {
 }
 
 func decode(text []byte) (p Plan, err error) {
+	if err := usertext.CheckUTF8(text); err != nil {
+		return p, err
+	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	err = decoder.Decode(&p) // it continues after an unknown field, so a newer format is recognized

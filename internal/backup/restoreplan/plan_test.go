@@ -131,3 +131,10 @@ func TestWritingAPlanNeverReplacesAFile(t *testing.T) {
 		t.Errorf("read %+v, %v; want %+v", got, err, p)
 	}
 }
+
+func TestAPlanThatIsNotUTF8IsRefused(t *testing.T) {
+	p, err := read(t, strings.Replace(sample, "/mnt", "/caf\xe9", 1))
+	if err == nil || !strings.Contains(err.Error(), "line 2 is not valid UTF-8") {
+		t.Errorf("location %q, %v", p.Location, err)
+	}
+}

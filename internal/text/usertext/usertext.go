@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -19,10 +20,22 @@ var (
 )
 
 // Decode returns text without its byte order mark, and converts it to UTF-8 if the mark is that of UTF-16. It fails on NUL characters
-// and on damaged UTF-16. All other bytes stay as they are, so a caller that needs valid UTF-8 checks that, and can name the line.
+// and on damaged UTF-16. All other bytes stay as they are, because passwords, commands and comments may have any.
 func Decode(content []byte) ([]byte, error) {
 	text, _, err := transform.Bytes(newDecoder(), content)
 	return text, err
+}
+
+// CheckUTF8 names the first line that is not UTF-8. It is for text whose parser would replace such bytes, as encoding/json does.
+func CheckUTF8(text []byte) error {
+	number := 1
+	for line := range bytes.Lines(text) {
+		if !utf8.Valid(line) {
+			return fmt.Errorf("line %d is not valid UTF-8; save the file as UTF-8", number)
+		}
+		number++
+	}
+	return nil
 }
 
 // decoder turns what its library would replace or pass on silently into errors.

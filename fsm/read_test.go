@@ -216,11 +216,10 @@ func TestEffects(t *testing.T) {
 	if len(fx.Unready) != 0 || len(fx.LatenessMS) != 1 || fx.LatenessMS[0] != 2000 || fx.Timers[0].Kind != TimerLeaseEnd {
 		t.Errorf("claim: %+v", fx)
 	}
-	id := ExecutionID(sc.leases[1])
-	if fx := do("cancel lease=1"); len(fx.Cancels) != 1 || fx.Cancels[0] != (LeaseRef{Fencing: 1, ExecutionID: id, ClaimID: "c-w", Queue: "q", Tenant: "t", FairnessKey: "", Worker: "w"}) {
+	if fx := do("cancel lease=1"); len(fx.Cancels) != 1 || fx.Cancels[0] != (LeaseRef{Fencing: 1, ClaimID: "c-w", Queue: "q", Tenant: "t", FairnessKey: "", Worker: "w"}) {
 		t.Errorf("cancel: %+v", fx)
 	}
-	if fx := do("complete lease=1 outcome=released"); len(fx.Ended) != 1 || fx.Ended[0] != (LeaseRef{Fencing: 1, ExecutionID: id, ClaimID: "c-w", Queue: "q", Tenant: "t", FairnessKey: "", Worker: "w"}) {
+	if fx := do("complete lease=1 outcome=released"); len(fx.Ended) != 1 || fx.Ended[0] != (LeaseRef{Fencing: 1, ClaimID: "c-w", Queue: "q", Tenant: "t", FairnessKey: "", Worker: "w"}) {
 		t.Errorf("complete: %+v", fx)
 	}
 	do("create id=b at=13s")

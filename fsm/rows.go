@@ -59,12 +59,6 @@ func NewJobWork(c *storagev1.CreateJob, atMS int64) TimerWork {
 // TimerFlow describes where the execution of a job's timer will wait if it becomes ready.
 type TimerFlow = rows.TimerFlow
 
-// ReadTimerFlow returns the flow of a timer row. It has no queue unless the timer is that of a one-shot or recurring job. For a
-// recurring job it reads one more row.
-func ReadTimerFlow(r Reader, key, value []byte) (TimerFlow, error) {
-	return rows.ReadTimerFlow(r, key, value)
-}
-
 // IsDeferring reports whether a shard's due timers are a backlog that waits for workers. meta may be nil.
 func IsDeferring(meta *storagev1.Meta, nowMS int64) bool { return rows.IsDeferring(meta, nowMS) }
 

@@ -12,7 +12,7 @@ import (
 // specOf is the one job of a text.
 func specOf(t *testing.T, text string) *carillonv1.JobSpec {
 	t.Helper()
-	jobs, err := Read([]string{Stdin}, strings.NewReader(text), "")
+	jobs, err := readJobs([]string{Stdin}, strings.NewReader(text), "")
 	if err != nil || len(jobs) != 1 {
 		t.Fatalf("%d jobs, %v", len(jobs), err)
 	}

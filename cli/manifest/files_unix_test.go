@@ -64,7 +64,7 @@ func TestDirectoriesAreReadThroughLinks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			tree(t, c.files)
-			jobs, err := Read([]string{"jobs"}, nil, "default")
+			jobs, err := readJobs([]string{"jobs"}, nil, "default")
 			var ids []string
 			for _, job := range jobs {
 				ids = append(ids, job.Spec.GetId()+string(job.Spec.GetPayload()))
@@ -90,7 +90,7 @@ func TestAConfigMapThatIsUpdatedMeanwhileIsRefused(t *testing.T) {
 		}
 		return 0, io.EOF
 	})
-	if _, err := Read([]string{Stdin, "jobs"}, update, "default"); err == nil || !strings.Contains(err.Error(), "while they were read") {
+	if _, err := readJobs([]string{Stdin, "jobs"}, update, "default"); err == nil || !strings.Contains(err.Error(), "while they were read") {
 		t.Errorf("got %v", err)
 	}
 }

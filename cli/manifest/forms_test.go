@@ -9,7 +9,7 @@ import (
 )
 
 func TestMergeKeysAreMerged(t *testing.T) {
-	jobs, err := Read([]string{Stdin}, strings.NewReader(`
+	jobs, err := readJobs([]string{Stdin}, strings.NewReader(`
 x-defaults: &defaults {queue: mail, priority: 1}
 jobs:
   - id: a

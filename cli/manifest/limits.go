@@ -14,7 +14,7 @@ const (
 	valueCost = 32
 )
 
-// limits bounds one call of Read. docs/reference/cli.md lists the defaults; tests use smaller ones.
+// limits bounds one call of ReadContext. docs/reference/cli.md lists the defaults; tests use smaller ones.
 type limits struct {
 	// Of one unit, which is parsed in memory: a YAML document, a JSON value, or one job in the "jobs" list of a JSON value.
 	unitBytes  int64

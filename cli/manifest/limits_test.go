@@ -62,13 +62,13 @@ func TestAFileThatIsTooLongIsRefusedBeforeItIsRead(t *testing.T) {
 	if err := os.Truncate(file, 1<<30+1); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Read([]string{file}, nil, "default"); err == nil || !strings.Contains(err.Error(), "more than 1073741824 bytes in all") {
+	if _, err := readJobs([]string{file}, nil, "default"); err == nil || !strings.Contains(err.Error(), "more than 1073741824 bytes in all") {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestReadingStopsAtTooManyFaults(t *testing.T) {
-	_, err := Read([]string{Stdin}, strings.NewReader(strings.Repeat("---\nno job\n", maxFaults+100)), "default")
+	_, err := readJobs([]string{Stdin}, strings.NewReader(strings.Repeat("---\nno job\n", maxFaults+100)), "default")
 	if faults, _ := err.(Faults); len(faults) != maxFaults {
 		t.Errorf("%d faults", len(faults))
 	}
@@ -107,13 +107,13 @@ func TestAnExportThatIsCutAnywhereIsRefused(t *testing.T) {
 	for form, file := range exports(t, 2) {
 		whole := len(strings.TrimSpace(file))
 		for n := 1; n <= len(file); n++ {
-			if jobs, err := Read([]string{Stdin}, strings.NewReader(file[:n]), "default"); (err == nil) != (n >= whole) {
+			if jobs, err := readJobs([]string{Stdin}, strings.NewReader(file[:n]), "default"); (err == nil) != (n >= whole) {
 				t.Fatalf("%s: %d jobs and %v from\n%s", form, len(jobs), err, file[:n])
 			}
 		}
 	}
 	for form, file := range exports(t, 0) {
-		if jobs, err := Read([]string{Stdin}, strings.NewReader(file), "default"); err != nil || len(jobs) != 0 {
+		if jobs, err := readJobs([]string{Stdin}, strings.NewReader(file), "default"); err != nil || len(jobs) != 0 {
 			t.Errorf("%s without jobs: %v", form, err)
 		}
 	}
@@ -132,7 +132,7 @@ func TestACutExportIsRecognizedAfterItWasSavedOrJoined(t *testing.T) {
 			return string(b)
 		},
 	} {
-		if _, err := Read([]string{Stdin}, strings.NewReader(save(whole)), "default"); err != nil {
+		if _, err := readJobs([]string{Stdin}, strings.NewReader(save(whole)), "default"); err != nil {
 			t.Errorf("%s, whole: %v", name, err)
 		}
 		cut := whole[:strings.Index(whole, "---")]
@@ -151,7 +151,7 @@ func TestAWideYAMLCollectionIsRefusedButALongListOfJobsIsNot(t *testing.T) {
 		"id: a\npayloadJson: [[%s], [%s]]\n":                       true,
 		"id: a\npayloadJson:\n- %s\n- %s\n":                        true,
 	} {
-		_, err := Read([]string{Stdin}, strings.NewReader(fmt.Sprintf(format, text, text)), "default")
+		_, err := readJobs([]string{Stdin}, strings.NewReader(fmt.Sprintf(format, text, text)), "default")
 		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "more than 1100000 punctuation") {
 			t.Errorf("%q: %v", format, err)
 		}

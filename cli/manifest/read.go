@@ -33,13 +33,8 @@ type Options struct {
 	RefuseEmpty bool
 }
 
-// Read reads all jobs from the given files, directories (recursively) and standard input. Jobs that name no tenant get the given
-// one. If the files have problems, Read returns no jobs and an error of type Faults.
-func Read(paths []string, stdin io.Reader, tenant string) ([]Job, error) {
-	return ReadContext(context.Background(), paths, Options{Stdin: stdin, Tenant: tenant})
-}
-
-// ReadContext is like Read, with options. It stops when ctx ends.
+// ReadContext reads all jobs from the given files, directories (recursively) and standard input. If the files have problems, it returns
+// no jobs and an error of type Faults. It stops when ctx ends.
 func ReadContext(ctx context.Context, paths []string, options Options) ([]Job, error) {
 	return read(ctx, paths, options, defaultLimits)
 }
@@ -98,7 +93,7 @@ func twice(jobs []Job) (faults Faults) {
 	return faults
 }
 
-// reading collects the jobs and faults of one call of Read.
+// reading collects the jobs and faults of one call of ReadContext.
 type reading struct {
 	options  Options
 	budget   *budget

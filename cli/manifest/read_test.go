@@ -1,8 +1,10 @@
 package manifest
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -42,7 +44,7 @@ func TestRead(t *testing.T) {
 }
 
 func show(t *testing.T, path, input string, json bool) string {
-	jobs, err := Read([]string{path}, strings.NewReader(input), "default")
+	jobs, err := readJobs([]string{path}, strings.NewReader(input), "default")
 	if err != nil {
 		return err.Error() + "\n"
 	}
@@ -84,4 +86,8 @@ func TestSurrogates(t *testing.T) {
 	if got := show(t, Stdin, yaml, false); !strings.Contains(got, "-:2: is not valid YAML") {
 		t.Errorf("YAML: %q", got)
 	}
+}
+
+func readJobs(paths []string, stdin io.Reader, tenant string) ([]Job, error) {
+	return ReadContext(context.Background(), paths, Options{Stdin: stdin, Tenant: tenant})
 }

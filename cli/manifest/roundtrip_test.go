@@ -53,7 +53,7 @@ type check interface {
 func comesBack(t check, job Job) {
 	t.Helper()
 	for form, file := range write(t, job) {
-		jobs, err := Read([]string{Stdin}, strings.NewReader(file), job.Spec.GetTenant())
+		jobs, err := readJobs([]string{Stdin}, strings.NewReader(file), job.Spec.GetTenant())
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", form, err, file)
 		}
@@ -148,7 +148,7 @@ func TestEveryFieldComesBack(t *testing.T) {
 			comesBack(t, job)
 			continue
 		}
-		_, err := Read([]string{Stdin}, strings.NewReader(write(t, job)["yaml"]), "")
+		_, err := readJobs([]string{Stdin}, strings.NewReader(write(t, job)["yaml"]), "")
 		if faults, _ := err.(Faults); len(faults) != 1 || faults[0].Field != "schedule.delay" {
 			t.Errorf("a delay is read with %v", err)
 		}
@@ -167,7 +167,7 @@ func TestZerosComeBack(t *testing.T) {
 // TestNoJobsAreNone: a file of no jobs is one, too.
 func TestNoJobsAreNone(t *testing.T) {
 	for form, file := range write(t) {
-		if jobs, err := Read([]string{Stdin}, strings.NewReader(file), ""); err != nil || len(jobs) != 0 {
+		if jobs, err := readJobs([]string{Stdin}, strings.NewReader(file), ""); err != nil || len(jobs) != 0 {
 			t.Errorf("%s: %v, %v", form, jobs, err)
 		}
 	}

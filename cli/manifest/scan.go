@@ -7,7 +7,7 @@ import (
 	"math"
 )
 
-// Scan reads the jobs of one file for an import, and calls do with each job and its faults. Unlike Read it keeps only one job in
+// Scan reads the jobs of one file for an import, and calls do with each job and its faults. Unlike ReadContext it keeps only one job in
 // memory, so it limits neither their number nor the size of the file, and it accepts what only creation allows: a job without an
 // id, a delay, and the creationFields. name locates payload files; of the options, only IdleTimeout is used.
 //

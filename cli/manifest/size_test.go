@@ -46,7 +46,7 @@ func TestAliasBombsAreRefusedWithoutBeingExpanded(t *testing.T) {
 		dir := writeFiles(t, files...)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		_, err := Read([]string{dir}, nil, "default")
+		_, err := readJobs([]string{dir}, nil, "default")
 		runtime.ReadMemStats(&after)
 		if err == nil || !strings.Contains(err.Error(), "YAML aliases expand to more than 268435456 bytes") {
 			t.Errorf("%s: %v", name, err)

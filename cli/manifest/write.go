@@ -27,7 +27,7 @@ func NewYAML(w io.Writer) (*Writer, error) { return &Writer{w: w, isYAML: true},
 // NewJSON returns a Writer that writes JSON in the form {"jobs": [...]}.
 func NewJSON(w io.Writer) *Writer { return &Writer{w: w} }
 
-// Begin writes the start of the file, after which Read refuses it unless Close has ended it. It is optional, and must come before
+// Begin writes the start of the file, after which ReadContext refuses it unless Close has ended it. It is optional, and must come before
 // the first Write.
 func (w *Writer) Begin() error {
 	w.begun = true
@@ -37,7 +37,7 @@ func (w *Writer) Begin() error {
 	return w.put("{\n  \"jobs\": [")
 }
 
-// Write writes one job in a form that Read decodes to the same job.
+// Write writes one job in a form that ReadContext decodes to the same job.
 func (w *Writer) Write(job Job) error {
 	write := w.writeJSON
 	if w.isYAML {

@@ -395,10 +395,8 @@ type Health struct {
 	Leader string
 	// LeaseLive is true if this store holds its lease.
 	LeaseLive bool
-	// The database's size, used size and quota are 0 if there is no local database.
-	DBBytes      int64
-	DBInUseBytes int64
-	QuotaBytes   int64
+	// DBBytes is the database's size, or 0 if there is no local database.
+	DBBytes int64
 	// Alarms are the alarms and errors that the control plane reports, such as NOSPACE.
 	Alarms []string
 }

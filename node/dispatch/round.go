@@ -74,7 +74,6 @@ func (d *Dispatcher) refused(r *round, result *fsm.Result, err error) bool {
 	if err == nil && result.Refusal == nil {
 		return false
 	}
-	d.counts.Refused++
 	r.shard.backoffUntil = d.cfg.Clock().Add(timing.RefusedBackoff)
 	return true
 }

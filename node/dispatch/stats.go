@@ -10,20 +10,17 @@ import (
 
 // Counters holds the dispatcher's cumulative counters.
 type Counters struct {
-	// Plans counts plans, Rounds the rounds that they opened, and Refused the proposals that failed or were rejected.
-	Plans, Rounds, Refused uint64
+	// Plans counts plans, and Rounds the rounds that they opened.
+	Plans, Rounds uint64
 	// TimerRowsRead counts the timer rows read by takeovers and later loads.
 	TimerRowsRead uint64
 	// Fired counts fired timers, LeasesGranted the leases granted to polls, and PassedOver the picks that the state
 	// machine skipped.
 	Fired, LeasesGranted, PassedOver uint64
-	// LeasesReleased counts the undelivered leases that were released, and ReleasesDropped those that were left to
-	// expire.
-	LeasesReleased, ReleasesDropped uint64
+	// LeasesReleased counts the undelivered leases that were released.
+	LeasesReleased uint64
 	// Congested counts the times that a saturated node postponed making a shard's due jobs ready.
 	Congested uint64
-	// Hints counts the queue names sent to other nodes in hints.
-	Hints uint64
 }
 
 // QueueStats describes the backlog of a queue across the shards led here.
@@ -44,8 +41,8 @@ type QueueStats struct {
 type Stats struct {
 	Counters
 	Queues map[string]QueueStats
-	// Shards is the number of shards led here, and ShardsReady the number of those that are loaded.
-	Shards, ShardsReady int
+	// Shards is the number of shards led here.
+	Shards int
 	// Timers is the number of timers in memory that are not due yet. ReadyInMemory is the number of keys of ready rows, flows and tenants in memory.
 	Timers, ReadyInMemory int
 	// PollsWaiting is the number of waiting polls, and Leases the number of active leases.
@@ -59,11 +56,8 @@ func (d *Dispatcher) Stats() Stats {
 	defer d.mu.Unlock()
 	s := Stats{Counters: d.counts, Queues: map[string]QueueStats{}, Shards: len(d.shards.led), PollsWaiting: d.polls.Len()}
 	s.ReadyInMemory, s.PassedOver = d.ready.Stats()
-	s.TimerRowsRead, s.LeasesGranted, s.ReleasesDropped = d.loader.timerRowsRead, d.polls.Granted, d.leases.Dropped()
+	s.TimerRowsRead, s.LeasesGranted = d.loader.timerRowsRead, d.polls.Granted
 	for _, sh := range d.shards.led {
-		if sh.ready {
-			s.ShardsReady++
-		}
 		s.Timers += sh.timers.Scheduled()
 		s.Leases += sh.leases.Len()
 		sh.index.EachQueue(func(name string, depth, oldestMS int64) {

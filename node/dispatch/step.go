@@ -31,9 +31,6 @@ func (d *Dispatcher) notify() {
 	d.mu.Lock()
 	hints := d.polls.TakeHints()
 	starved := d.ready.Limiter.TakeStarved()
-	for _, h := range hints {
-		d.counts.Hints += uint64(len(h.Queues))
-	}
 	d.mu.Unlock()
 	for _, h := range hints {
 		d.cfg.Hint(h.Node, h.Queues)

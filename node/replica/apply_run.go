@@ -29,13 +29,13 @@ type Apply struct {
 	tally    tally
 
 	// The results of the run follow. It has applied the first count entries.
-	count                    int
-	applied                  appliedState
-	writes                   int
-	everywhere               uint64
-	commandEntries, commands uint64
-	events                   fsm.Totals
-	outcomes                 []entryOutcome
+	count          int
+	applied        appliedState
+	writes         int
+	everywhere     uint64
+	commandEntries uint64
+	events         fsm.Totals
+	outcomes       []entryOutcome
 	// verifies are the ids of the verifications that the last entry requested.
 	verifies []string
 	err      error
@@ -124,7 +124,6 @@ func (a *Apply) applyEntry(e *raftpb.Entry) error {
 	}
 	a.everywhere = max(a.everywhere, entry.GetEverywhere())
 	a.commandEntries++
-	a.commands += uint64(len(results))
 	a.verifies = effects.Verifies
 	if a.isLeader {
 		a.outcomes = append(a.outcomes, entryOutcome{entry: e, results: results, effects: new(effects)})

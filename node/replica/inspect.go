@@ -11,9 +11,8 @@ import (
 // Inspection is the state of a shard's replica.
 type Inspection struct {
 	Status
-	// AppliedTerm and Chain belong to Status.Applied: equal indexes have equal terms and chains on all replicas.
-	AppliedTerm uint64
-	Chain       uint64
+	// Chain belongs to Status.Applied: equal indexes have equal chains on all replicas.
+	Chain uint64
 	// Applying is true while an Apply has left the loop. The stored rows may then be ahead of Status.Applied.
 	Applying bool
 }
@@ -24,7 +23,7 @@ func (c *Core) Inspect(shard uint32) (at Inspection, ok bool) {
 	if r == nil {
 		return Inspection{}, false
 	}
-	return Inspection{Status: c.statusOf(r), AppliedTerm: r.applied.term, Chain: r.applied.chain, Applying: r.applying != nil}, true
+	return Inspection{Status: c.statusOf(r), Chain: r.applied.chain, Applying: r.applying != nil}, true
 }
 
 // LogTerm returns the term of the entry at index; ok is false if the index is beyond the local log or truncated.

@@ -34,8 +34,6 @@ type Status struct {
 	// Hold says which entries are kept for the archive, and HeldLogBytes is their part of LogBytes.
 	Hold         Hold
 	HeldLogBytes uint64
-	// Queued is the number of commands waiting to be proposed.
-	Queued int
 	// Rows counts the state machine's reads and writes.
 	Rows store.Counters
 	// Split describes the shard's split. A sealed replica is never Established.
@@ -54,7 +52,7 @@ func (c *Core) statusOf(r *replica) Status {
 		Applied: r.applied.index, Commit: max(r.hard.commit, r.applied.index),
 		LogFirst: r.log.truncated.index + 1, LogLast: r.log.last, LogBytes: r.log.bytes, CatchUpLogBytes: r.catchUpBytes(),
 		Hold: r.hold, HeldLogBytes: c.retention.heldBytes(r), Conf: r.view, Gen: r.gen, Installing: r.installing != nil,
-		Queued: r.queue.len(), Rows: r.rowCounters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
+		Rows: r.rowCounters(), Split: r.splitStatus(), currentAt: r.freshness.currentAt,
 	}
 	if r.soft.Lead == r.id && r.soft.RaftState == raft.StateLeader {
 		s.LeaderStore = c.cfg.Store

@@ -47,7 +47,6 @@ func (a *Apply) applyCounting(index, term uint64, entry *storagev1.Entry) ([]fsm
 // countApply adds what a finished Apply has counted.
 func (o *outbox) countApply(a *Apply) {
 	o.counters.EntriesApplied += a.commandEntries
-	o.counters.CommandsApplied += a.commands
 	o.counters.Events.AddGrowth(fsm.Totals{}, a.events)
 	a.replica.tally.led(a.applied.term) // forgets earlier terms
 }

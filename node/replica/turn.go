@@ -93,7 +93,7 @@ type Event struct {
 type Counters struct {
 	Turns, Syncs                      uint64
 	EntriesProposed, CommandsProposed uint64
-	EntriesApplied, CommandsApplied   uint64
+	EntriesApplied                    uint64
 	BytesProposed, TruncatedBytes     uint64
 	Ambiguous, LeadershipsGained      uint64
 	// Refused counts the commands that were rejected without being proposed. Shed counts those among them for which a

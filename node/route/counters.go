@@ -6,8 +6,8 @@ import "sync/atomic"
 type Counters struct {
 	// Calls counts calls to other nodes, and CallsFailed those that got no response.
 	Calls, CallsFailed uint64
-	// Commands counts commands sent to other nodes, and CommandsAgain those redirected after an attempt without effect.
-	Commands, CommandsAgain uint64
+	// Commands counts commands sent to other nodes.
+	Commands uint64
 	// Polls counts polls of other leaders, and Leases the leases that they returned.
 	Polls, Leases uint64
 	// Hints counts received hints, one for each queue named.
@@ -18,7 +18,7 @@ type Counters struct {
 
 // counters is shared by a Router and its Poller.
 type counters struct {
-	calls, callsFailed, commands, commandsAgain, polls, leases, hints, releasesDropped atomic.Uint64
+	calls, callsFailed, commands, polls, leases, hints, releasesDropped atomic.Uint64
 }
 
 // Counters returns the statistics of the router and of the poller that uses it.
@@ -26,7 +26,7 @@ func (r *Router) Counters() Counters {
 	c := &r.counters
 	return Counters{
 		Calls: c.calls.Load(), CallsFailed: c.callsFailed.Load(),
-		Commands: c.commands.Load(), CommandsAgain: c.commandsAgain.Load(),
-		Polls: c.polls.Load(), Leases: c.leases.Load(), Hints: c.hints.Load(), ReleasesDropped: c.releasesDropped.Load(),
+		Commands: c.commands.Load(),
+		Polls:    c.polls.Load(), Leases: c.leases.Load(), Hints: c.hints.Load(), ReleasesDropped: c.releasesDropped.Load(),
 	}
 }

@@ -290,7 +290,6 @@ func (b *batch) sendTo(ctx context.Context, store string, at []int, attempt int)
 func (b *batch) record(ctx context.Context, store string, i int, out *shard.Outcome, attempt int, redirected []group) []group {
 	if attempt < maxAttempts {
 		if next := b.r.redirect(store, b.cmds[i].Shard, out); next != "" && ctx.Err() == nil {
-			b.r.counters.commandsAgain.Add(1)
 			return addToGroup(redirected, next, i)
 		}
 	}

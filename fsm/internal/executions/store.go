@@ -240,6 +240,6 @@ func (s *Store) Report(e *storagev1.Execution, activity result.Activity) {
 }
 
 func leaseRef(e *storagev1.Execution) result.LeaseRef {
-	return result.LeaseRef{Fencing: e.Fencing, ExecutionID: keys.ExecutionID(e), ClaimID: e.ClaimId, Queue: e.Template.GetQueue(),
+	return result.LeaseRef{Fencing: e.Fencing, ClaimID: e.ClaimId, Queue: e.Template.GetQueue(),
 		Tenant: e.Tenant, FairnessKey: e.Template.GetFairnessKey(), Worker: e.Worker}
 }

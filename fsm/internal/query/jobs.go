@@ -26,10 +26,8 @@ type JobView struct {
 	State storagev1.JobState
 	// NextMS is the next nominal instant; 0: none is pending.
 	NextMS int64
-	// Execution is a one-shot job's execution, in any state, and ExecutionKey is its
-	// row's key. Only GetJob sets them.
-	Execution    *storagev1.Execution
-	ExecutionKey []byte
+	// Execution is a one-shot job's execution, in any state. Only GetJob sets it.
+	Execution *storagev1.Execution
 }
 
 func GetJob(r rows.Reader, tenant, jobID string) (view JobView, ok bool) {
@@ -54,7 +52,7 @@ func ViewOf(f *search.Finder, tenant, jobID string, j *storagev1.Job, whole bool
 	v := JobView{Tenant: tenant, JobID: jobID, Job: j, State: j.State, NextMS: j.NextMs}
 	if series.IsOneShot(j) && j.Template == nil && j.State != storagev1.JobState_JOB_STATE_DELETED {
 		f.Spend()
-		v.ExecutionKey, v.Execution = search.Waiting(f.Rows, tenant, jobID, j)
+		_, v.Execution = search.Waiting(f.Rows, tenant, jobID, j)
 		if v.Execution != nil {
 			v.NextMS = j.Schedule.GetAtMs()
 		} else {
@@ -63,7 +61,7 @@ func ViewOf(f *search.Finder, tenant, jobID string, j *storagev1.Job, whole bool
 			}
 			if whole {
 				id := keys.OneShotIdentity(tenant, jobID, j)
-				v.Execution, v.ExecutionKey = f.Find(&id)
+				v.Execution, _ = f.Find(&id)
 				v.Execution = withBlocker(f.Rows, v.Execution)
 			}
 		}

@@ -96,7 +96,6 @@ type ReadyRef struct {
 // LeaseRef names a lease.
 type LeaseRef struct {
 	Fencing     uint64
-	ExecutionID string
 	ClaimID     string
 	Queue       string
 	Tenant      string

@@ -40,30 +40,6 @@ type TimerFlow struct {
 	FairnessKey   string
 }
 
-// ReadTimerFlow implements fsm.ReadTimerFlow.
-func ReadTimerFlow(r Reader, key, value []byte) (f TimerFlow, err error) {
-	t, ok := keys.ParseTimer(key)
-	if !ok {
-		return f, fmt.Errorf("decode timer %q: %w", key, keys.ErrKey)
-	}
-	var template []byte
-	switch t.Kind {
-	case keys.TimerOneShot:
-		template, ok = FieldBytes(value, executionTemplate)
-	case keys.TimerRecurring:
-		template, ok = FieldBytes(jobRowOfTimer(r, &t, value), jobTemplate)
-	default:
-		return f, nil
-	}
-	queue, okQueue := FieldBytes(template, templateQueue)
-	priority, okPriority := FieldVarint(template, templatePriority)
-	fairnessKey, okKey := FieldBytes(template, templateFairness)
-	if !ok || !okQueue || !okPriority || !okKey {
-		return f, fmt.Errorf("decode timer %q: %w", key, errValue)
-	}
-	return TimerFlow{Queue: string(queue), Tenant: t.ID.Tenant, Priority: uint32(priority), FairnessKey: string(fairnessKey)}, nil
-}
-
 // jobRowOfTimer returns the row from which a recurring timer fires, or nil if its job is gone.
 func jobRowOfTimer(r Reader, t *keys.Timer, value []byte) []byte {
 	key := keys.Job(t.ID.Tenant, t.ID.JobID)

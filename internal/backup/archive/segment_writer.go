@@ -48,9 +48,6 @@ func (w *SegmentWriter) Begin(timeMS int64) {
 	w.index = segmentIndex{origin: w.history.originOf(name), Encryption: w.encoder.keys.kind(), Key: w.encoder.keys.ID(), Previous: w.previous, name: name}
 }
 
-// Size returns how many bytes the segment holds in memory. The caller bounds it.
-func (w *SegmentWriter) Size() int { return w.data.Len() }
-
 // AddSection adds the entries of a shard from s.After+1 to s.Last, which may be none. It does not keep the slice.
 func (w *SegmentWriter) AddSection(s Section, entries []Entry) (err error) {
 	for i, e := range entries {

@@ -63,7 +63,6 @@ type Etcd struct {
 // connection is an Etcd's current way to reach the members.
 type connection struct {
 	client *clientv3.Client
-	quota  int64
 	// remote is true if client talks to members in other processes.
 	remote bool
 }
@@ -72,7 +71,7 @@ func (p *Etcd) client() *clientv3.Client { return p.conn.Load().client }
 
 // UseServer sends later requests to the member in this process. Watches move there when the previous Server or Remote
 // is closed. The store's lease and a controller's term continue.
-func (p *Etcd) UseServer(s *Server) { p.conn.Store(&connection{client: s.Client(), quota: s.quota}) }
+func (p *Etcd) UseServer(s *Server) { p.conn.Store(&connection{client: s.Client()}) }
 
 // UseRemote is like UseServer, for the members on other nodes.
 func (p *Etcd) UseRemote(r *Remote) { p.conn.Store(&connection{client: r.client, remote: true}) }
@@ -248,7 +247,7 @@ func (p *Etcd) Health(ctx context.Context) control.Health {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	conn := p.conn.Load()
-	h := control.Health{LeaseLive: p.session.current() != clientv3.NoLease, QuotaBytes: conn.quota}
+	h := control.Health{LeaseLive: p.session.current() != clientv3.NoLease}
 	// Status reports only the member's own view, whereas a linearizable read proves that there is a quorum.
 	if _, err := conn.client.Get(ctx, keyCluster, clientv3.WithCountOnly()); err != nil {
 		h.Alarms = append(h.Alarms, err.Error())
@@ -264,7 +263,7 @@ func (p *Etcd) Health(ctx context.Context) control.Health {
 		h.Alarms = append(h.Alarms, err.Error())
 		return h
 	}
-	h.DBBytes, h.DBInUseBytes = status.DbSize, status.DbSizeInUse
+	h.DBBytes = status.DbSize
 	h.Alarms = append(h.Alarms, status.Errors...)
 	if status.Leader != 0 {
 		h.Leader = strconv.FormatUint(status.Leader, 16)

@@ -137,7 +137,6 @@ type Server struct {
 		http.Handler
 		Stop()
 	}
-	quota  int64
 	space  *spaceReclaimer
 	moves  *moves
 	close  sync.Once
@@ -230,7 +229,7 @@ func launch(cfg ServerConfig, etcdConfig *embed.Config) (*Server, error) {
 func newServer(cfg ServerConfig, etcd *embed.Etcd, gate *stopGate) *Server {
 	gate.attach(etcd.Server)
 	return &Server{
-		cfg: cfg, etcd: etcd, gate: gate, quota: cfg.QuotaBytes,
+		cfg: cfg, etcd: etcd, gate: gate,
 		client: gatedClient(etcd.Server, gate), api: v3rpc.Server(etcd.Server, nil, nil, gate.interceptors()...),
 		closed: make(chan struct{}), admission: make(chan struct{}, 1),
 		space: &spaceReclaimer{server: etcd.Server, gate: gate, quota: cfg.QuotaBytes, logger: cfg.Logger},

@@ -15,7 +15,6 @@ type probe struct {
 	// ClusterID is empty if the peer does not belong to a cluster yet.
 	ClusterID string
 	Name      string
-	StoreUUID string
 	PeersHash string
 	Encrypted bool
 	// TooOld is the result of refuseOldNode.

@@ -135,7 +135,7 @@ func (m *Member) probePeer(ctx context.Context, p Peer) response {
 		return response{Peer: p, Err: err}
 	}
 	return response{Peer: p, Probe: probe{
-		ClusterID: res.GetClusterId(), Name: res.GetName(), StoreUUID: res.GetStoreUuid(), PeersHash: res.GetPeersHash(),
+		ClusterID: res.GetClusterId(), Name: res.GetName(), PeersHash: res.GetPeersHash(),
 		Encrypted: res.GetEncrypted(), TooOld: refuseOldNode(res),
 	}}
 }

@@ -113,7 +113,6 @@ const (
 
 	DefaultFirstDelay = time.Second
 	MaxFirstDelay     = 24 * time.Hour
-	DefaultMaxDelay   = 10 * time.Minute
 	MaxRetryDelay     = 7 * 24 * time.Hour
 
 	DefaultLease        = 30 * time.Second

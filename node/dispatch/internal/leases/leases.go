@@ -23,7 +23,6 @@ type Index struct {
 	// shards is sorted by id.
 	shards      []*Shard
 	inheritance inheritance
-	dropped     uint64
 }
 
 // New returns an index without shards. locate returns the shard of a job.

@@ -26,8 +26,7 @@ func (ix *Index) Release(leases []*storagev1.Execution) {
 func (ix *Index) ReleaseUnseen(e *storagev1.Execution) {
 	sh := ix.shardOf(e)
 	if sh == nil || len(sh.releases) >= releaseLimit {
-		ix.dropped++
-		return
+		return // it expires
 	}
 	ix.wakePlanner()
 	sh.End(&fsm.LeaseRef{
@@ -38,9 +37,6 @@ func (ix *Index) ReleaseUnseen(e *storagev1.Execution) {
 		Outcome: storagev1.Outcome_OUTCOME_RELEASED, Unstarted: fsm.StartsOnce(e),
 	})
 }
-
-// Dropped returns the number of undelivered leases that were left to expire.
-func (ix *Index) Dropped() uint64 { return ix.dropped }
 
 // HasReleases reports whether leases are waiting to be released.
 func (sh *Shard) HasReleases() bool { return len(sh.releases) > 0 }
@@ -54,12 +50,9 @@ func (sh *Shard) BeginRelease(most int) []*storagev1.Completion {
 
 // EndRelease handles their result. Rejections of single items are ignored, because those leases have already ended.
 func (ix *Index) EndRelease(sh *Shard, result *fsm.Result, err error) {
-	switch {
-	case err == nil && result.Refusal == nil:
-	case slices.Contains(ix.shards, sh) && len(sh.releases)+len(sh.releasing) <= releaseLimit:
+	isDone := err == nil && result.Refusal == nil
+	if !isDone && slices.Contains(ix.shards, sh) && len(sh.releases)+len(sh.releasing) <= releaseLimit {
 		sh.releases = append(sh.releasing, sh.releases...)
-	case result.Refusal == nil || result.Refusal.Code != fsm.Sealed: // a sealed shard's children inherit them
-		ix.dropped += uint64(len(sh.releasing))
 	}
 	sh.releasing = nil
 }
@@ -86,9 +79,6 @@ func (in *inheritance) childOf(tenant, jobID string) uint32 {
 // Sealed keeps a sealed parent's releases for its children.
 func (ix *Index) Sealed(parent *Shard, split *storagev1.Split) {
 	in := &ix.inheritance
-	for _, unclaimed := range in.waiting {
-		ix.dropped += uint64(len(unclaimed.releases))
-	}
 	*in = inheritance{split: split, term: parent.term, waiting: map[uint32]*Shard{
 		split.Heir: {shared: maps.Clone(parent.shared)}, split.Other: {shared: maps.Clone(parent.shared)},
 	}}
@@ -109,7 +99,6 @@ func (ix *Index) inherit(child *Shard) {
 	}
 	delete(ix.inheritance.waiting, child.id)
 	if child.term > ix.inheritance.term+1 {
-		ix.dropped += uint64(len(kept.releases))
 		return
 	}
 	child.releases, child.shared = kept.releases, kept.shared

@@ -53,8 +53,8 @@ export class Worker {
   /**
    * Returns the reason why the worker cannot work, or undefined if it is healthy, for the health check of an application's own HTTP
    * server. A worker is healthy while it runs, also if it is busy, is stopping gracefully or cannot reach the server. It is not if the
-   * server refuses it or is too old, its slots are held by stuck handlers, `isolate` cannot start a child, or its claim loop or lease thread
-   * has failed.
+   * server refuses it or is too old, its slots are held by stuck handlers, `isolate` cannot start a child, or its claim loop or lease
+   * thread has failed.
    */
   healthProblem(): string | undefined {
     return this[setupKey].problem();

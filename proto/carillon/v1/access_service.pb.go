@@ -1407,7 +1407,7 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"expireTime\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\x05 \x01(\tR\tcreatedBy\x12\x18\n" +
-	"\aexpired\x18\x06 \x01(\bR\aexpired\"\xa8\x02\n" +
+	"\aexpired\x18\x06 \x01(\bR\aexpired\"\xa0\x02\n" +
 	"\aBinding\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vcertificate\x18\x02 \x01(\tR\vcertificate\x12\x14\n" +
@@ -1417,8 +1417,8 @@ const file_carillon_v1_access_service_proto_rawDesc = "" +
 	"\vupdate_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12\x1d\n" +
 	"\n" +
-	"updated_by\x18\a \x01(\tR\tupdatedBy\x123\n" +
-	"\x03jwt\x18\b \x01(\v2\x19.carillon.v1.JwtConditionB\x06ڙ*\x02\b\x03R\x03jwt\"\x81\x01\n" +
+	"updated_by\x18\a \x01(\tR\tupdatedBy\x12+\n" +
+	"\x03jwt\x18\b \x01(\v2\x19.carillon.v1.JwtConditionR\x03jwt\"\x81\x01\n" +
 	"\fJwtCondition\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\tR\x06issuer\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x14\n" +

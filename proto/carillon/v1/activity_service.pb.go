@@ -1222,14 +1222,14 @@ var File_carillon_v1_activity_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\n" +
-	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ecarillon/v1/task_figures.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
+	"\"carillon/v1/activity_service.proto\x12\vcarillon.v1\x1a\x1bcarillon/v1/execution.proto\x1a\x1dcarillon/v1/explanation.proto\x1a\x16carillon/v1/load.proto\x1a\x19carillon/v1/options.proto\x1a\x1ecarillon/v1/task_figures.proto\x1a\x1ccarillon/v1/throughput.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9a\x02\n" +
 	"\x0eWaitJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12*\n" +
-	"\vincarnation\x18x \x01(\x04B\bڙ*\x04\b\x06\x10\x01R\vincarnation\x12>\n" +
-	"\x13follow_replacements\x18y \x01(\bB\bڙ*\x04\b\x06\x10\x01H\x00R\x12followReplacements\x88\x01\x01B\x16\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12 \n" +
+	"\vincarnation\x18x \x01(\x04R\vincarnation\x124\n" +
+	"\x13follow_replacements\x18y \x01(\bH\x00R\x12followReplacements\x88\x01\x01B\x16\n" +
 	"\x14_follow_replacements\"c\n" +
 	"\x0fWaitJobResponse\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\x124\n" +
@@ -1259,15 +1259,15 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12%\n" +
 	"\x0ewaiting_claims\x18\x05 \x01(\rR\rwaitingClaims\x12.\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x18.carillon.v1.WorkerStateR\x05state\x12\x18\n" +
-	"\arunning\x18\a \x01(\rR\arunning\"\xe2\x01\n" +
+	"\arunning\x18\a \x01(\rR\arunning\"\xd8\x01\n" +
 	"\x17ListUpcomingRunsRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x120\n" +
 	"\x05until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1b\n" +
 	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x05 \x01(\tR\tpageToken\x12+\n" +
-	"\fwith_summary\x18\x06 \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"p\n" +
+	"page_token\x18\x05 \x01(\tR\tpageToken\x12!\n" +
+	"\fwith_summary\x18\x06 \x01(\bR\vwithSummary\"p\n" +
 	"\x18ListUpcomingRunsResponse\x12,\n" +
 	"\x04runs\x18\x01 \x03(\v2\x18.carillon.v1.UpcomingRunR\x04runs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x97\x02\n" +
@@ -1280,7 +1280,7 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\aattempt\x18\x06 \x01(\rR\aattempt\x12\x1c\n" +
 	"\trecurring\x18\a \x01(\bR\trecurring\x128\n" +
 	"\vjob_summary\x18\b \x01(\v2\x17.carillon.v1.JobSummaryR\n" +
-	"jobSummary\"\xed\x02\n" +
+	"jobSummary\"\xd3\x02\n" +
 	"\x13ListFailuresRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1288,10 +1288,10 @@ const file_carillon_v1_activity_service_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1b\n" +
 	"\tpage_size\x18\x05 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x06 \x01(\tR\tpageToken\x12:\n" +
-	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x06before\x12+\n" +
-	"\fwith_summary\x18\b \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12:\n" +
-	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"\xe8\x01\n" +
+	"page_token\x18\x06 \x01(\tR\tpageToken\x122\n" +
+	"\x06before\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x06before\x12!\n" +
+	"\fwith_summary\x18\b \x01(\bR\vwithSummary\x122\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\"\xe8\x01\n" +
 	"\x14ListFailuresResponse\x120\n" +
 	"\bfailures\x18\x01 \x03(\v2\x14.carillon.v1.FailureR\bfailures\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +

@@ -1005,15 +1005,15 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x14\n" +
 	"\x05label\x18\x03 \x03(\tR\x05label\x12\x1b\n" +
 	"\tid_prefix\x18\x04 \x01(\tR\bidPrefix\x12\x10\n" +
-	"\x03all\x18\x05 \x01(\bR\x03all\"\xef\x01\n" +
+	"\x03all\x18\x05 \x01(\bR\x03all\"\xdf\x01\n" +
 	"\x17CancelExecutionsRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.carillon.v1.JobFilterR\x06filter\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\x12:\n" +
-	"\x05where\x18\x05 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\x12\x18\n" +
-	"\x03all\x18\x06 \x01(\bB\x06ڙ*\x02\b\x05R\x03all\"A\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x122\n" +
+	"\x05where\x18\x05 \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\x12\x10\n" +
+	"\x03all\x18\x06 \x01(\bR\x03all\"A\n" +
 	"\x18CancelExecutionsResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"{\n" +
 	"\x11DeleteJobsRequest\x12.\n" +
@@ -1022,7 +1022,7 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\";\n" +
 	"\x12DeleteJobsResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\xb8\x03\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\"\x9e\x03\n" +
 	"\x17GroupDeadLettersRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x15\n" +
@@ -1032,11 +1032,11 @@ const file_carillon_v1_backlog_service_proto_rawDesc = "" +
 	"\x0eerror_contains\x18\x05 \x01(\tR\rerrorContains\x12/\n" +
 	"\x06reason\x18\x06 \x01(\x0e2\x17.carillon.v1.DeadReasonR\x06reason\x12\x14\n" +
 	"\x05group\x18\a \x01(\tR\x05group\x12\x1b\n" +
-	"\tcount_all\x18\b \x01(\bR\bcountAll\x12)\n" +
-	"\fsequence_key\x18\t \x01(\tB\x06ڙ*\x02\b\x04R\vsequenceKey\x12:\n" +
+	"\tcount_all\x18\b \x01(\bR\bcountAll\x12!\n" +
+	"\fsequence_key\x18\t \x01(\tR\vsequenceKey\x122\n" +
 	"\x05where\x18\n" +
-	" \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\x12)\n" +
-	"\vby_location\x18\v \x01(\bB\bڙ*\x04\b\x05\x10\x01R\n" +
+	" \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\x12\x1f\n" +
+	"\vby_location\x18\v \x01(\bR\n" +
 	"byLocation\"\xb5\x02\n" +
 	"\x18GroupDeadLettersResponse\x124\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1c.carillon.v1.DeadLetterGroupR\x06groups\x12\x14\n" +

@@ -2887,8 +2887,8 @@ func (*GetClockRequest) Descriptor() ([]byte, []int) {
 type GetClockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Clock *Clock                 `protobuf:"bytes,1,opt,name=clock,proto3" json:"clock,omitempty"`
-	// The revision of the API that this node understands; see Since in options.proto. Revisions 1 and 2 leave it unset, and of those
-	// only revision 2 sends the header Carillon-Max-Level.
+	// The revision of the API that this node serves, which is 6 in version 0.6.0. From revision 6 on, a node refuses the fields that it
+	// does not know. An earlier one ignores them in the binary encoding, so the SDKs do not use it.
 	ApiRevision   uint32 `protobuf:"varint,2,opt,name=api_revision,json=apiRevision,proto3" json:"api_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1485,7 +1485,7 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x1bCommitEventConsumerResponse\x126\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x1a.carillon.v1.EventConsumerR\bconsumer\"T\n" +
 	"\x1aResetEventConsumerResponse\x126\n" +
-	"\bconsumer\x18\x01 \x01(\v2\x1a.carillon.v1.EventConsumerR\bconsumer*\xf9\x06\n" +
+	"\bconsumer\x18\x01 \x01(\v2\x1a.carillon.v1.EventConsumerR\bconsumer*\xe1\x06\n" +
 	"\tEventType\x12\x1a\n" +
 	"\x16EVENT_TYPE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16EVENT_TYPE_JOB_CREATED\x10\x01\x12\x1a\n" +
@@ -1516,10 +1516,10 @@ const file_carillon_v1_event_service_proto_rawDesc = "" +
 	"\x13EVENT_TYPE_POISONED\x10$\x12\x18\n" +
 	"\x14EVENT_TYPE_TIMED_OUT\x10%\x12\x1a\n" +
 	"\x16EVENT_TYPE_PAUSE_BEGAN\x10(\x12\x1a\n" +
-	"\x16EVENT_TYPE_PAUSE_ENDED\x10)\x12\x1e\n" +
-	"\x12EVENT_TYPE_BLOCKED\x10*\x1a\x06ڙ*\x02\b\x03\x12\x1e\n" +
-	"\x12EVENT_TYPE_RUNNING\x10+\x1a\x06ڙ*\x02\b\x03\x12\"\n" +
-	"\x16EVENT_TYPE_STEP_FAILED\x10,\x1a\x06ڙ*\x02\b\x032\xe8\t\n" +
+	"\x16EVENT_TYPE_PAUSE_ENDED\x10)\x12\x16\n" +
+	"\x12EVENT_TYPE_BLOCKED\x10*\x12\x16\n" +
+	"\x12EVENT_TYPE_RUNNING\x10+\x12\x1a\n" +
+	"\x16EVENT_TYPE_STEP_FAILED\x10,2\xe8\t\n" +
 	"\fEventService\x12\x94\x01\n" +
 	"\n" +
 	"ReadEvents\x12\x1e.carillon.v1.ReadEventsRequest\x1a\x1f.carillon.v1.ReadEventsResponse\"Eڙ*/\b\x02\x10\x02\x1a\rfilter.tenant\"\ffilter.queue*\x06eventsP\x01p\x01x\x02\x82\xd3\xe4\x93\x02\f\x12\n" +

@@ -2122,7 +2122,7 @@ var File_carillon_v1_execution_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\n" +
-	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x19carillon/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x95\x03\n" +
+	"\x1bcarillon/v1/execution.proto\x12\vcarillon.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x95\x03\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12%\n" +
 	"\x0efencing_number\x18\x02 \x01(\x04R\rfencingNumber\x12\x16\n" +
@@ -2314,13 +2314,13 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\vupdate_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"updateTime\x12\x1c\n" +
 	"\tcancelled\x18\a \x01(\bR\tcancelled\x12#\n" +
-	"\rrefused_count\x18n \x01(\x04R\frefusedCount*\xa6\x01\n" +
+	"\rrefused_count\x18n \x01(\x04R\frefusedCount*\x9e\x01\n" +
 	"\rExecutionKind\x12\x1e\n" +
 	"\x1aEXECUTION_KIND_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_KIND_SCHEDULE\x10\x01\x12\x1a\n" +
 	"\x16EXECUTION_KIND_TRIGGER\x10\x02\x12\x1b\n" +
-	"\x17EXECUTION_KIND_BACKFILL\x10\x03\x12\x1f\n" +
-	"\x13EXECUTION_KIND_STEP\x10\x04\x1a\x06ڙ*\x02\b\x03*\x91\x03\n" +
+	"\x17EXECUTION_KIND_BACKFILL\x10\x03\x12\x17\n" +
+	"\x13EXECUTION_KIND_STEP\x10\x04*\x81\x03\n" +
 	"\x0eExecutionState\x12\x1f\n" +
 	"\x1bEXECUTION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17EXECUTION_STATE_WAITING\x10\x01\x12\x19\n" +
@@ -2331,15 +2331,15 @@ const file_carillon_v1_execution_proto_rawDesc = "" +
 	"\x14EXECUTION_STATE_DEAD\x10\x06\x12\x1d\n" +
 	"\x19EXECUTION_STATE_CANCELLED\x10\a\x12\x1b\n" +
 	"\x17EXECUTION_STATE_EXPIRED\x10\b\x12\x1b\n" +
-	"\x17EXECUTION_STATE_SKIPPED\x10\t\x12,\n" +
-	"\x17EXECUTION_STATE_BLOCKED\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x1a\x06ڙ*\x02\b\x03\x12,\n" +
-	"\x17EXECUTION_STATE_RUNNING\x10\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01\x1a\x06ڙ*\x02\b\x03*}\n" +
+	"\x17EXECUTION_STATE_SKIPPED\x10\t\x12$\n" +
+	"\x17EXECUTION_STATE_BLOCKED\x10\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01\x12$\n" +
+	"\x17EXECUTION_STATE_RUNNING\x10\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01*u\n" +
 	"\n" +
 	"DeadReason\x12\x1b\n" +
 	"\x17DEAD_REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12DEAD_REASON_FAILED\x10\x01\x12\x18\n" +
-	"\x14DEAD_REASON_POISONED\x10\x02\x12 \n" +
-	"\x14DEAD_REASON_RESTORED\x10\x03\x1a\x06ڙ*\x02\b\x02*\xe4\x01\n" +
+	"\x14DEAD_REASON_POISONED\x10\x02\x12\x18\n" +
+	"\x14DEAD_REASON_RESTORED\x10\x03*\xe4\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11OUTCOME_SUCCEEDED\x10\x01\x12\x12\n" +
@@ -2450,7 +2450,6 @@ func file_carillon_v1_execution_proto_init() {
 	if File_carillon_v1_execution_proto != nil {
 		return
 	}
-	file_carillon_v1_options_proto_init()
 	file_carillon_v1_execution_proto_msgTypes[1].OneofWrappers = []any{}
 	file_carillon_v1_execution_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}

@@ -1632,16 +1632,16 @@ var File_carillon_v1_execution_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
-	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1acarillon/v1/workflow.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe8\x02\n" +
+	"#carillon/v1/execution_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1acarillon/v1/workflow.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb3\x02\n" +
 	"\x13GetExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x127\n" +
-	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x02\x10\x01R\x04wait\x12K\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12)\n" +
-	"\fwith_payload\x18\x05 \x01(\bB\x06ڙ*\x02\b\x02R\vwithPayload\x12+\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
+	"\fwith_payload\x18\x05 \x01(\bR\vwithPayload\x12!\n" +
 	"\fwith_summary\x18\n" +
-	" \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"L\n" +
+	" \x01(\bR\vwithSummary\"L\n" +
 	"\x14GetExecutionResponse\x124\n" +
 	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xc5\x01\n" +
 	"\x17GetExecutionLogsRequest\x12\x0e\n" +
@@ -1677,37 +1677,37 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
 	"executions\x18\x03 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xe4\b\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xf9\a\n" +
 	"\x15ListExecutionsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x15\n" +
 	"\x06job_id\x18\x03 \x01(\tR\x05jobId\x12\x14\n" +
-	"\x05queue\x18\x04 \x01(\tR\x05queue\x12)\n" +
-	"\fsequence_key\x18\x19 \x01(\tB\x06ڙ*\x02\b\x04R\vsequenceKey\x121\n" +
+	"\x05queue\x18\x04 \x01(\tR\x05queue\x12!\n" +
+	"\fsequence_key\x18\x19 \x01(\tR\vsequenceKey\x121\n" +
 	"\x05state\x18\x05 \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state\x12.\n" +
 	"\x04kind\x18\x06 \x01(\x0e2\x1a.carillon.v1.ExecutionKindR\x04kind\x12\x1b\n" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x11 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x128\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x128\n" +
 	"\vdead_reason\x18\n" +
 	" \x01(\x0e2\x17.carillon.v1.DeadReasonR\n" +
 	"deadReason\x12\x1a\n" +
 	"\bpayloads\x18\v \x01(\bR\bpayloads\x12;\n" +
 	"\vdead_before\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"deadBefore\x12%\n" +
-	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12K\n" +
-	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12%\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12A\n" +
+	"\x0epayload_format\x18\x0e \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12\x1d\n" +
 	"\n" +
-	"dead_group\x18\x0f \x01(\tB\x06ڙ*\x02\b\x02R\tdeadGroup\x12\x1c\n" +
-	"\x05label\x18\x10 \x03(\tB\x06ڙ*\x02\b\x02R\x05label\x12I\n" +
-	"\x0efinished_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\rfinishedSince\x12K\n" +
-	"\x0ffinished_before\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\x0efinishedBefore\x12 \n" +
-	"\ahandler\x18\x14 \x01(\tB\x06ڙ*\x02\b\x03R\ahandler\x12)\n" +
-	"\fnewest_first\x18\x15 \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirst\x12+\n" +
-	"\fwith_summary\x18\x1a \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12)\n" +
-	"\tsuspended\x18\x1b \x01(\bB\x06ڙ*\x02\b\x04H\x00R\tsuspended\x88\x01\x01\x12:\n" +
-	"\x05where\x18\x1e \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05whereB\f\n" +
+	"dead_group\x18\x0f \x01(\tR\tdeadGroup\x12\x14\n" +
+	"\x05label\x18\x10 \x03(\tR\x05label\x12A\n" +
+	"\x0efinished_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\rfinishedSince\x12C\n" +
+	"\x0ffinished_before\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampR\x0efinishedBefore\x12\x18\n" +
+	"\ahandler\x18\x14 \x01(\tR\ahandler\x12!\n" +
+	"\fnewest_first\x18\x15 \x01(\bR\vnewestFirst\x12!\n" +
+	"\fwith_summary\x18\x1a \x01(\bR\vwithSummary\x12!\n" +
+	"\tsuspended\x18\x1b \x01(\bH\x00R\tsuspended\x88\x01\x01\x122\n" +
+	"\x05where\x18\x1e \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05whereB\f\n" +
 	"\n" +
 	"_suspendedJ\x04\b\x01\x10\x02\"\xf0\x01\n" +
 	"\x16ListExecutionsResponse\x126\n" +
@@ -1718,11 +1718,11 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\n" +
 	"known_from\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tknownFrom\x12;\n" +
 	"\vsearched_to\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"searchedTo\"k\n" +
+	"searchedTo\"c\n" +
 	"\x16CancelExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\x12)\n" +
-	"\fskip_cleanup\x18\x03 \x01(\bB\x06ڙ*\x02\b\x04R\vskipCleanup\"O\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12!\n" +
+	"\fskip_cleanup\x18\x03 \x01(\bR\vskipCleanup\"O\n" +
 	"\x17CancelExecutionResponse\x124\n" +
 	"\texecution\x18\x01 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\"\xec\x01\n" +
 	"\x10DeadLetterFilter\x12\x16\n" +
@@ -1739,28 +1739,28 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\x18DeadLetterSequenceFilter\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x19\n" +
-	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\xd3\x06\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\"\x83\x06\n" +
 	"\x19RequeueDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
-	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12I\n" +
-	"\bsequence\x18\x0f \x01(\v2%.carillon.v1.DeadLetterSequenceFilterB\x06ڙ*\x02\b\x04R\bsequence\x12\x1d\n" +
+	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12A\n" +
+	"\bsequence\x18\x0f \x01(\v2%.carillon.v1.DeadLetterSequenceFilterR\bsequence\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
 	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12\x19\n" +
 	"\bto_queue\x18\x05 \x01(\tR\atoQueue\x12\x1d\n" +
 	"\apayload\x18\x06 \x01(\fH\x00R\apayload\x88\x01\x01\x12&\n" +
-	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01\x12.\n" +
-	"\fpayload_text\x18\b \x01(\tB\x06ڙ*\x02\b\x02H\x02R\vpayloadText\x88\x01\x01\x12.\n" +
-	"\fpayload_json\x18\t \x01(\tB\x06ڙ*\x02\b\x02H\x03R\vpayloadJson\x88\x01\x01\x12@\n" +
+	"\fcontent_type\x18\a \x01(\tH\x01R\vcontentType\x88\x01\x01\x12&\n" +
+	"\fpayload_text\x18\b \x01(\tH\x02R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18\t \x01(\tH\x03R\vpayloadJson\x88\x01\x01\x128\n" +
 	"\x05group\x18\n" +
-	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12<\n" +
-	"\x16use_current_definition\x18\v \x01(\bB\x06ڙ*\x02\b\x04R\x14useCurrentDefinition\x12)\n" +
-	"\frepeat_steps\x18\f \x03(\tB\x06ڙ*\x02\b\x04R\vrepeatSteps\x12\x1e\n" +
-	"\x06forget\x18\r \x03(\tB\x06ڙ*\x02\b\x04R\x06forget\x12:\n" +
-	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\x12%\n" +
+	" \x01(\v2\".carillon.v1.DeadLetterGroupFilterR\x05group\x124\n" +
+	"\x16use_current_definition\x18\v \x01(\bR\x14useCurrentDefinition\x12!\n" +
+	"\frepeat_steps\x18\f \x03(\tR\vrepeatSteps\x12\x16\n" +
+	"\x06forget\x18\r \x03(\tR\x06forget\x122\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\x12\x1d\n" +
 	"\n" +
-	"keep_steps\x18n \x03(\tB\x06ڙ*\x02\b\x06R\tkeepSteps\x12\x1e\n" +
-	"\x06detach\x18o \x01(\bB\x06ڙ*\x02\b\x06R\x06detachB\n" +
+	"keep_steps\x18n \x03(\tR\tkeepSteps\x12\x16\n" +
+	"\x06detach\x18o \x01(\bR\x06detachB\n" +
 	"\n" +
 	"\b_payloadB\x0f\n" +
 	"\r_content_typeB\x0f\n" +
@@ -1768,16 +1768,16 @@ const file_carillon_v1_execution_service_proto_rawDesc = "" +
 	"\r_payload_json\"u\n" +
 	"\x1aRequeueDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\x80\x03\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xe8\x02\n" +
 	"\x17PurgeDeadLettersRequest\x12#\n" +
 	"\rexecution_ids\x18\x01 \x03(\tR\fexecutionIds\x125\n" +
 	"\x06filter\x18\x02 \x01(\v2\x1d.carillon.v1.DeadLetterFilterR\x06filter\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12!\n" +
-	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x12@\n" +
-	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterB\x06ڙ*\x02\b\x02R\x05group\x12I\n" +
-	"\bsequence\x18\x06 \x01(\v2%.carillon.v1.DeadLetterSequenceFilterB\x06ڙ*\x02\b\x04R\bsequence\x12:\n" +
-	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"s\n" +
+	"\frequested_by\x18\x04 \x01(\tR\vrequestedBy\x128\n" +
+	"\x05group\x18\x05 \x01(\v2\".carillon.v1.DeadLetterGroupFilterR\x05group\x12A\n" +
+	"\bsequence\x18\x06 \x01(\v2%.carillon.v1.DeadLetterSequenceFilterR\bsequence\x122\n" +
+	"\x05where\x18\x14 \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\"s\n" +
 	"\x18PurgeDeadLettersResponse\x12%\n" +
 	"\x04task\x18\x01 \x01(\v2\x11.carillon.v1.TaskR\x04task\x120\n" +
 	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings2\xbf\b\n" +

@@ -2883,7 +2883,7 @@ var File_carillon_v1_job_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x15carillon/v1/job.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x02\n" +
+	"\x15carillon/v1/job.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x02\n" +
 	"\bSchedule\x12,\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x02at\x121\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationH\x00R\x05delay\x12*\n" +
@@ -2897,7 +2897,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x06anchor\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x06anchor\x120\n" +
 	"\x05start\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
 	"\x03end\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12\x19\n" +
-	"\bmax_runs\x18\x05 \x01(\x04R\amaxRuns\"\xed\x02\n" +
+	"\bmax_runs\x18\x05 \x01(\x04R\amaxRuns\"\xe3\x02\n" +
 	"\x04Cron\x12\x14\n" +
 	"\x05lines\x18\x01 \x03(\tR\x05lines\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\"\n" +
@@ -2906,13 +2906,13 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aexclude\x18\x05 \x01(\v2\x17.carillon.v1.ExclusionsR\aexclude\x120\n" +
 	"\x05start\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05start\x12,\n" +
 	"\x03end\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x03end\x12\x19\n" +
-	"\bmax_runs\x18\b \x01(\x04R\amaxRuns\x12<\n" +
-	"\adialect\x18\t \x01(\x0e2\x18.carillon.v1.CronDialectB\bڙ*\x04\b\x02\x10\x01R\adialect\"T\n" +
+	"\bmax_runs\x18\b \x01(\x04R\amaxRuns\x122\n" +
+	"\adialect\x18\t \x01(\x0e2\x18.carillon.v1.CronDialectR\adialect\"T\n" +
 	"\n" +
 	"Exclusions\x12\x14\n" +
 	"\x05dates\x18\x01 \x03(\tR\x05dates\x12\x1a\n" +
 	"\bweekdays\x18\x02 \x01(\tR\bweekdays\x12\x14\n" +
-	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xcf\x03\n" +
+	"\x05lines\x18\x03 \x03(\tR\x05lines\"\xbf\x03\n" +
 	"\vRetryPolicy\x12!\n" +
 	"\fmax_attempts\x18\x01 \x01(\rR\vmaxAttempts\x12:\n" +
 	"\vfirst_delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -2920,12 +2920,12 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x12factor_thousandths\x18\x03 \x01(\rR\x11factorThousandths\x126\n" +
 	"\tmax_delay\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bmaxDelay\x122\n" +
 	"\x12jitter_thousandths\x18\x05 \x01(\rH\x00R\x11jitterThousandths\x88\x01\x01\x12\x19\n" +
-	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12B\n" +
-	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\n" +
-	"maxElapsed\x129\n" +
-	"\x12strict_max_elapsed\x18\b \x01(\bB\x06ڙ*\x02\b\x03H\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
+	"\bmax_lost\x18\x06 \x01(\rR\amaxLost\x12:\n" +
+	"\vmax_elapsed\x18\a \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"maxElapsed\x121\n" +
+	"\x12strict_max_elapsed\x18\b \x01(\bH\x01R\x10strictMaxElapsed\x88\x01\x01B\x15\n" +
 	"\x13_jitter_thousandthsB\x15\n" +
-	"\x13_strict_max_elapsed\"\x84\x0f\n" +
+	"\x13_strict_max_elapsed\"\x84\x0e\n" +
 	"\aJobSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
@@ -2948,26 +2948,26 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\tretention\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tretention\x12.\n" +
 	"\aoverlap\x18\x12 \x01(\x0e2\x14.carillon.v1.OverlapR\aoverlap\x12-\n" +
 	"\x13catch_up_per_minute\x18\x13 \x01(\rR\x10catchUpPerMinute\x120\n" +
-	"\x14pause_after_failures\x18\x14 \x01(\rR\x12pauseAfterFailures\x12J\n" +
-	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x12.\n" +
-	"\fpayload_text\x18= \x01(\tB\x06ڙ*\x02\b\x02H\x01R\vpayloadText\x88\x01\x01\x12.\n" +
-	"\fpayload_json\x18> \x01(\tB\x06ڙ*\x02\b\x02H\x02R\vpayloadJson\x88\x01\x01\x12%\n" +
+	"\x14pause_after_failures\x18\x14 \x01(\rR\x12pauseAfterFailures\x12B\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
+	"\fpayload_text\x18= \x01(\tH\x01R\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18> \x01(\tH\x02R\vpayloadJson\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"unique_key\x18? \x01(\tB\x06ڙ*\x02\b\x02R\tuniqueKey\x12)\n" +
-	"\fdebounce_key\x18@ \x01(\tB\x06ڙ*\x02\b\x02R\vdebounceKey\x12-\n" +
-	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02R\rstrictOverlap\x12\x1d\n" +
-	"\x06tag_id\x18B \x01(\bB\x06ڙ*\x02\b\x02R\x05tagId\x12M\n" +
-	"\x11debounce_max_wait\x18C \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x03R\x0fdebounceMaxWait\x123\n" +
-	"\x11supersede_retries\x18D \x01(\bB\x06ڙ*\x02\b\x03R\x10supersedeRetries\x12)\n" +
-	"\fsequence_key\x18F \x01(\tB\x06ڙ*\x02\b\x03R\vsequenceKey\x12V\n" +
-	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureB\x06ڙ*\x02\b\x03R\x11sequenceOnFailure\x12/\n" +
-	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
-	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
-	"runTimeout\x12J\n" +
-	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x12(\n" +
-	"\fat_most_once\x18K \x01(\bB\x06ڙ*\x02\b\x05R\n" +
-	"atMostOnce\x12*\n" +
-	"\fstart_paused\x18\x82\x01 \x01(\bB\x06ڙ*\x02\b\x06R\vstartPaused\x1a9\n" +
+	"unique_key\x18? \x01(\tR\tuniqueKey\x12!\n" +
+	"\fdebounce_key\x18@ \x01(\tR\vdebounceKey\x12%\n" +
+	"\x0estrict_overlap\x18A \x01(\bR\rstrictOverlap\x12\x15\n" +
+	"\x06tag_id\x18B \x01(\bR\x05tagId\x12E\n" +
+	"\x11debounce_max_wait\x18C \x01(\v2\x19.google.protobuf.DurationR\x0fdebounceMaxWait\x12+\n" +
+	"\x11supersede_retries\x18D \x01(\bR\x10supersedeRetries\x12!\n" +
+	"\fsequence_key\x18F \x01(\tR\vsequenceKey\x12N\n" +
+	"\x13sequence_on_failure\x18G \x01(\x0e2\x1e.carillon.v1.SequenceOnFailureR\x11sequenceOnFailure\x12'\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x12:\n" +
+	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"runTimeout\x12B\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationR\x0ecleanupTimeout\x12 \n" +
+	"\fat_most_once\x18K \x01(\bR\n" +
+	"atMostOnce\x12\"\n" +
+	"\fstart_paused\x18\x82\x01 \x01(\bR\vstartPaused\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -2976,7 +2976,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\v\n" +
 	"\t_priorityB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
-	"\r_payload_json\"\x89\x06\n" +
+	"\r_payload_json\"\x81\x06\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05after\x18\x02 \x03(\tR\x05after\x12.\n" +
@@ -2994,8 +2994,8 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aheaders\x18\r \x03(\v2\x1e.carillon.v1.Step.HeadersEntryR\aheaders\x12.\n" +
 	"\x05retry\x18\x0e \x01(\v2\x18.carillon.v1.RetryPolicyR\x05retry\x12/\n" +
 	"\x05lease\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12B\n" +
-	"\x0fattempt_timeout\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12(\n" +
-	"\fat_most_once\x18\x11 \x01(\bB\x06ڙ*\x02\b\x05R\n" +
+	"\x0fattempt_timeout\x18\x10 \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12 \n" +
+	"\fat_most_once\x18\x11 \x01(\bR\n" +
 	"atMostOnce\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -3097,7 +3097,7 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\rremoved_state\x18\v \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\fremovedState\"P\n" +
 	"\bFireTime\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
-	"\x05local\x18\x02 \x01(\tR\x05local\"\x9d\x0e\n" +
+	"\x05local\x18\x02 \x01(\tR\x05local\"\xdd\r\n" +
 	"\bJobPatch\x12\x19\n" +
 	"\x05queue\x18\x01 \x01(\tH\x00R\x05queue\x88\x01\x01\x121\n" +
 	"\bschedule\x18\x02 \x01(\v2\x15.carillon.v1.ScheduleR\bschedule\x124\n" +
@@ -3121,16 +3121,16 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x14pause_after_failures\x18\x14 \x01(\rH\tR\x12pauseAfterFailures\x88\x01\x01\x120\n" +
 	"\x05state\x18\x10 \x01(\x0e2\x15.carillon.v1.JobStateH\n" +
 	"R\x05state\x88\x01\x01\x12&\n" +
-	"\fpause_reason\x18\x11 \x01(\tH\vR\vpauseReason\x88\x01\x01\x12J\n" +
-	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x12.\n" +
-	"\fpayload_text\x18= \x01(\tB\x06ڙ*\x02\b\x02H\fR\vpayloadText\x88\x01\x01\x12.\n" +
-	"\fpayload_json\x18> \x01(\tB\x06ڙ*\x02\b\x02H\rR\vpayloadJson\x88\x01\x01\x122\n" +
-	"\x0estrict_overlap\x18A \x01(\bB\x06ڙ*\x02\b\x02H\x0eR\rstrictOverlap\x88\x01\x01\x12/\n" +
-	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepB\x06ڙ*\x02\b\x03R\x05steps\x12B\n" +
-	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\n" +
-	"runTimeout\x12J\n" +
-	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x0ecleanupTimeout\x12-\n" +
-	"\fat_most_once\x18K \x01(\bB\x06ڙ*\x02\b\x05H\x0fR\n" +
+	"\fpause_reason\x18\x11 \x01(\tH\vR\vpauseReason\x88\x01\x01\x12B\n" +
+	"\x0fattempt_timeout\x18< \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12&\n" +
+	"\fpayload_text\x18= \x01(\tH\fR\vpayloadText\x88\x01\x01\x12&\n" +
+	"\fpayload_json\x18> \x01(\tH\rR\vpayloadJson\x88\x01\x01\x12*\n" +
+	"\x0estrict_overlap\x18A \x01(\bH\x0eR\rstrictOverlap\x88\x01\x01\x12'\n" +
+	"\x05steps\x18H \x03(\v2\x11.carillon.v1.StepR\x05steps\x12:\n" +
+	"\vrun_timeout\x18I \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"runTimeout\x12B\n" +
+	"\x0fcleanup_timeout\x18J \x01(\v2\x19.google.protobuf.DurationR\x0ecleanupTimeout\x12%\n" +
+	"\fat_most_once\x18K \x01(\bH\x0fR\n" +
 	"atMostOnce\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -3171,12 +3171,12 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\aoutcome\x18\t \x01(\x0e2\x1a.carillon.v1.CreateOutcomeR\aoutcome\"K\n" +
 	"\x04Rate\x12\x16\n" +
 	"\x06starts\x18\x01 \x01(\rR\x06starts\x12+\n" +
-	"\x03per\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03per*\x8d\x01\n" +
+	"\x03per\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03per*}\n" +
 	"\vCronDialect\x12\x1c\n" +
 	"\x18CRON_DIALECT_UNSPECIFIED\x10\x00\x12\x19\n" +
-	"\x15CRON_DIALECT_STANDARD\x10\x01\x12\x1f\n" +
-	"\x13CRON_DIALECT_QUARTZ\x10\x02\x1a\x06ڙ*\x02\b\x02\x12$\n" +
-	"\x18CRON_DIALECT_EVENTBRIDGE\x10\x03\x1a\x06ڙ*\x02\b\x02*7\n" +
+	"\x15CRON_DIALECT_STANDARD\x10\x01\x12\x17\n" +
+	"\x13CRON_DIALECT_QUARTZ\x10\x02\x12\x1c\n" +
+	"\x18CRON_DIALECT_EVENTBRIDGE\x10\x03*7\n" +
 	"\x03Gap\x12\x13\n" +
 	"\x0fGAP_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tGAP_SHIFT\x10\x01\x12\f\n" +
@@ -3207,13 +3207,13 @@ const file_carillon_v1_job_proto_rawDesc = "" +
 	"\x11SequenceOnFailure\x12#\n" +
 	"\x1fSEQUENCE_ON_FAILURE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19SEQUENCE_ON_FAILURE_BLOCK\x10\x01\x12 \n" +
-	"\x1cSEQUENCE_ON_FAILURE_CONTINUE\x10\x02*\xa7\x01\n" +
+	"\x1cSEQUENCE_ON_FAILURE_CONTINUE\x10\x02*\x9f\x01\n" +
 	"\rStepCondition\x12\x1e\n" +
 	"\x1aSTEP_CONDITION_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18STEP_CONDITION_SUCCEEDED\x10\x01\x12\x19\n" +
 	"\x15STEP_CONDITION_FAILED\x10\x02\x12\x19\n" +
-	"\x15STEP_CONDITION_ALWAYS\x10\x03\x12\"\n" +
-	"\x16STEP_CONDITION_CLEANUP\x10\x04\x1a\x06ڙ*\x02\b\x04*\x83\x01\n" +
+	"\x15STEP_CONDITION_ALWAYS\x10\x03\x12\x1a\n" +
+	"\x16STEP_CONDITION_CLEANUP\x10\x04*\x83\x01\n" +
 	"\rCreateOutcome\x12\x1e\n" +
 	"\x1aCREATE_OUTCOME_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16CREATE_OUTCOME_CREATED\x10\x01\x12\x19\n" +
@@ -3382,7 +3382,6 @@ func file_carillon_v1_job_proto_init() {
 	file_carillon_v1_errors_proto_init()
 	file_carillon_v1_execution_proto_init()
 	file_carillon_v1_occurrence_proto_init()
-	file_carillon_v1_options_proto_init()
 	file_carillon_v1_job_proto_msgTypes[0].OneofWrappers = []any{
 		(*Schedule_At)(nil),
 		(*Schedule_Delay)(nil),

@@ -2716,13 +2716,13 @@ var File_carillon_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\x02\n" +
+	"\x1dcarillon/v1/job_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x15carillon/v1/job.proto\x1a\x1ccarillon/v1/occurrence.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
 	"\x10CreateJobRequest\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.carillon.v1.JobSpecR\x03job\x12'\n" +
-	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12G\n" +
-	"\rcreate_before\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x06ڙ*\x02\b\x03R\fcreateBefore\x125\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x05R\x04wait\x12I\n" +
-	"\x0epayload_format\x18\x05 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\x06ڙ*\x02\b\x05R\rpayloadFormat\"\xca\x04\n" +
+	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12?\n" +
+	"\rcreate_before\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\fcreateBefore\x12-\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
+	"\x0epayload_format\x18\x05 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xca\x04\n" +
 	"\x11CreateJobResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12 \n" +
@@ -2741,12 +2741,12 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\texecution\x18\x15 \x01(\v2\x16.carillon.v1.ExecutionR\texecution\x125\n" +
 	"\n" +
 	"wait_error\x18\x16 \x01(\v2\x16.carillon.v1.ItemErrorR\twaitErrorB\v\n" +
-	"\t_finished\"\x99\x01\n" +
+	"\t_finished\"\x8f\x01\n" +
 	"\x16BatchCreateJobsRequest\x123\n" +
 	"\x05items\x18\x01 \x03(\v2\x1d.carillon.v1.CreateJobRequestR\x05items\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\x12+\n" +
-	"\fwith_details\x18\x03 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithDetails\"\x89\x01\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\x12!\n" +
+	"\fwith_details\x18\x03 \x01(\bR\vwithDetails\"\x89\x01\n" +
 	"\x17BatchCreateJobsResponse\x12<\n" +
 	"\aresults\x18\x01 \x03(\v2\".carillon.v1.BatchCreateJobsResultR\aresults\x120\n" +
 	"\x14accepts_ordered_keys\x18\x02 \x01(\bR\x12acceptsOrderedKeys\"\xd2\x01\n" +
@@ -2755,16 +2755,16 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x05error\x18\x02 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05error\x12\x18\n" +
 	"\aexisted\x18\x03 \x01(\bR\aexisted\x120\n" +
 	"\bwarnings\x18\x04 \x03(\v2\x14.carillon.v1.WarningR\bwarningsB\b\n" +
-	"\x06result\"\x96\x02\n" +
+	"\x06result\"\xf3\x01\n" +
 	"\rGetJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12K\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x12+\n" +
-	"\fwith_summary\x18\x06 \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\"4\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12A\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12!\n" +
+	"\fwith_summary\x18\x06 \x01(\bR\vwithSummary\"4\n" +
 	"\x0eGetJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xbb\x04\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xf6\x03\n" +
 	"\x0fListJobsRequest\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05queue\x18\x03 \x01(\tR\x05queue\x12+\n" +
@@ -2774,16 +2774,16 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\f \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12'\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\f \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
 	"\n" +
 	"for_export\x18\n" +
-	" \x01(\bB\bڙ*\x04\b\x02\x10\x01R\tforExport\x12,\n" +
-	"\rwith_last_run\x18\v \x01(\bB\bڙ*\x04\b\x02\x10\x01R\vwithLastRun\x12$\n" +
-	"\trecurring\x18\r \x01(\bB\x06ڙ*\x02\b\x03R\trecurring\x12)\n" +
-	"\fnewest_first\x18\x0e \x01(\bB\x06ڙ*\x02\b\x03R\vnewestFirst\x12+\n" +
-	"\fwith_summary\x18\x0f \x01(\bB\bڙ*\x04\b\x04\x10\x01R\vwithSummary\x12\x1e\n" +
-	"\x06search\x18\x10 \x01(\tB\x06ڙ*\x02\b\x04R\x06searchJ\x04\b\x01\x10\x02\"\xd8\x01\n" +
+	" \x01(\bR\tforExport\x12\"\n" +
+	"\rwith_last_run\x18\v \x01(\bR\vwithLastRun\x12\x1c\n" +
+	"\trecurring\x18\r \x01(\bR\trecurring\x12!\n" +
+	"\fnewest_first\x18\x0e \x01(\bR\vnewestFirst\x12!\n" +
+	"\fwith_summary\x18\x0f \x01(\bR\vwithSummary\x12\x16\n" +
+	"\x06search\x18\x10 \x01(\tR\x06searchJ\x04\b\x01\x10\x02\"\xd8\x01\n" +
 	"\x10ListJobsResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.carillon.v1.JobR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x129\n" +
@@ -2833,14 +2833,14 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\vresume_rule\x18\x05 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\"7\n" +
 	"\x11ResumeJobResponse\x12\"\n" +
-	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xda\x01\n" +
+	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"\xcb\x01\n" +
 	"\x14PreviewResumeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x125\n" +
 	"\vresume_rule\x18\x03 \x01(\x0e2\x14.carillon.v1.CatchUpR\n" +
 	"resumeRule\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\"\xae\x01\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"\xae\x01\n" +
 	"\x15PreviewResumeResponse\x12\x14\n" +
 	"\x05fired\x18\x01 \x01(\x04R\x05fired\x123\n" +
 	"\askipped\x18\x02 \x03(\v2\x19.carillon.v1.SkippedCountR\askipped\x12\x12\n" +
@@ -2850,13 +2850,13 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"stopped_by\x18\x05 \x03(\tR\tstoppedBy\"6\n" +
 	"\fSkippedCount\x12\x10\n" +
 	"\x03why\x18\x01 \x01(\tR\x03why\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"\xb8\x01\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\xb0\x01\n" +
 	"\x10DeleteJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12)\n" +
 	"\x10expected_version\x18\x03 \x01(\x04R\x0fexpectedVersion\x12'\n" +
-	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x12(\n" +
-	"\vincarnation\x18x \x01(\x04B\x06ڙ*\x02\b\x06R\vincarnation\"7\n" +
+	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x12 \n" +
+	"\vincarnation\x18x \x01(\x04R\vincarnation\"7\n" +
 	"\x11DeleteJobResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.carillon.v1.JobR\x03job\"d\n" +
 	"\x11TriggerJobRequest\x12\x0e\n" +
@@ -2865,24 +2865,24 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"i\n" +
 	"\x12TriggerJobResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x120\n" +
-	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xc6\x02\n" +
+	"\bwarnings\x18\x02 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xa7\x02\n" +
 	"\x14GetJobHistoryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12)\n" +
-	"\fnewest_first\x18\a \x01(\bB\x06ڙ*\x02\b\x05R\vnewestFirst\x12:\n" +
-	"\x05where\x18\b \x01(\v2\x1c.carillon.v1.ExecutionFilterB\x06ڙ*\x02\b\x05R\x05where\"\xed\x01\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12!\n" +
+	"\fnewest_first\x18\a \x01(\bR\vnewestFirst\x122\n" +
+	"\x05where\x18\b \x01(\v2\x1c.carillon.v1.ExecutionFilterR\x05where\"\xed\x01\n" +
 	"\x15GetJobHistoryResponse\x126\n" +
 	"\n" +
 	"executions\x18\x01 \x03(\v2\x16.carillon.v1.ExecutionR\n" +
 	"executions\x125\n" +
 	"\bverdicts\x18\x02 \x03(\v2\x19.carillon.v1.RangeVerdictR\bverdicts\x12=\n" +
 	"\rlate_attempts\x18\x03 \x03(\v2\x18.carillon.v1.LateAttemptR\flateAttempts\x12&\n" +
-	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xbf\x03\n" +
+	"\x0fnext_page_token\x18\x04 \x01(\tR\rnextPageToken\"\xa8\x03\n" +
 	"\x16ListOccurrencesRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12.\n" +
@@ -2892,13 +2892,13 @@ const file_carillon_v1_job_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x06 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\a \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\b \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\v \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12\x1d\n" +
+	"\x05stale\x18\b \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\v \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1d\n" +
 	"\n" +
 	"from_local\x18\t \x01(\tR\tfromLocal\x12\x19\n" +
 	"\bto_local\x18\n" +
-	" \x01(\tR\atoLocal\x12)\n" +
-	"\fnewest_first\x18\f \x01(\bB\x06ڙ*\x02\b\x05R\vnewestFirst\"\xee\x01\n" +
+	" \x01(\tR\atoLocal\x12!\n" +
+	"\fnewest_first\x18\f \x01(\bR\vnewestFirst\"\xee\x01\n" +
 	"\x17ListOccurrencesResponse\x129\n" +
 	"\voccurrences\x18\x01 \x03(\v2\x17.carillon.v1.OccurrenceR\voccurrences\x129\n" +
 	"\n" +

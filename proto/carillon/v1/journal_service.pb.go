@@ -2185,7 +2185,7 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\fmust_suspend\x18n \x01(\bR\vmustSuspend\"\x8f\x01\n" +
 	"\x14RecordJournalRequest\x124\n" +
 	"\x05items\x18\x01 \x03(\v2\x1e.carillon.v1.RecordJournalItemR\x05items\x12A\n" +
-	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xce\x04\n" +
+	"\x0epayload_format\x18\x02 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\"\xa0\x04\n" +
 	"\x11RecordJournalItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2194,25 +2194,25 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x03run\x18\x04 \x01(\v2\x17.carillon.v1.JournalRunH\x00R\x03run\x121\n" +
 	"\x05sleep\x18\x05 \x01(\v2\x19.carillon.v1.JournalSleepH\x00R\x05sleep\x12.\n" +
 	"\x04wait\x18\x06 \x01(\v2\x18.carillon.v1.JournalWaitH\x00R\x04wait\x12,\n" +
-	"\x05child\x18\a \x01(\v2\x14.carillon.v1.JobSpecH\x00R\x05child\x12?\n" +
-	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureB\x06ڙ*\x02\b\x05H\x00R\afailure\x12N\n" +
+	"\x05child\x18\a \x01(\v2\x14.carillon.v1.JobSpecH\x00R\x05child\x127\n" +
+	"\afailure\x18\b \x01(\v2\x1b.carillon.v1.JournalFailureH\x00R\afailure\x12F\n" +
 	"\finterruption\x18\n" +
-	" \x01(\v2 .carillon.v1.JournalInterruptionB\x06ڙ*\x02\b\x05H\x00R\finterruption\x12.\n" +
-	"\x0ewith_key_scope\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\fwithKeyScope\x12#\n" +
-	"\bhad_room\x18\t \x01(\bB\bڙ*\x04\b\x05\x10\x01R\ahadRoom\x124\n" +
-	"\x10records_failures\x18\x82\x01 \x01(\bB\bڙ*\x04\b\x06\x10\x01R\x0frecordsFailuresB\a\n" +
-	"\x05entry\"\x8b\x02\n" +
+	" \x01(\v2 .carillon.v1.JournalInterruptionH\x00R\finterruption\x12$\n" +
+	"\x0ewith_key_scope\x18\x14 \x01(\bR\fwithKeyScope\x12\x19\n" +
+	"\bhad_room\x18\t \x01(\bR\ahadRoom\x12*\n" +
+	"\x10records_failures\x18\x82\x01 \x01(\bR\x0frecordsFailuresB\a\n" +
+	"\x05entry\"\xf7\x01\n" +
 	"\n" +
 	"JournalRun\x12\x16\n" +
 	"\x06result\x18\x01 \x01(\fR\x06result\x12$\n" +
 	"\vresult_text\x18\x02 \x01(\tH\x00R\n" +
 	"resultText\x88\x01\x01\x12$\n" +
 	"\vresult_json\x18\x03 \x01(\tH\x01R\n" +
-	"resultJson\x88\x01\x01\x129\n" +
-	"\x06policy\x18\x04 \x01(\v2\x17.carillon.v1.StepPolicyB\bڙ*\x04\b\x05\x10\x01R\x06policy\x12>\n" +
-	"\brun_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x05\x10\x01R\arunTimeB\x0e\n" +
+	"resultJson\x88\x01\x01\x12/\n" +
+	"\x06policy\x18\x04 \x01(\v2\x17.carillon.v1.StepPolicyR\x06policy\x124\n" +
+	"\brun_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\arunTimeB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xe7\x02\n" +
+	"\f_result_json\"\xdf\x02\n" +
 	"\x0eJournalFailure\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1d\n" +
@@ -2223,8 +2223,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x06policy\x18\x06 \x01(\v2\x17.carillon.v1.StepPolicyR\x06policy\x124\n" +
 	"\brun_time\x18\a \x01(\v2\x19.google.protobuf.DurationR\arunTime\x12:\n" +
 	"\vretry_after\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\x12!\n" +
-	"\adetails\x18\x82\x01 \x01(\fB\x06ڙ*\x02\b\x06R\adetails\"+\n" +
+	"retryAfter\x12\x19\n" +
+	"\adetails\x18\x82\x01 \x01(\fR\adetails\"+\n" +
 	"\x13JournalInterruption\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"w\n" +
 	"\fJournalSleep\x125\n" +
@@ -2242,19 +2242,19 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\n" +
 	"lease_lost\x18\x03 \x01(\bR\tleaseLost\x12,\n" +
 	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\x122\n" +
-	"\x06status\x18\x05 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xe4\x01\n" +
+	"\x06status\x18\x05 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xda\x01\n" +
 	"\x12LoadJournalRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12A\n" +
-	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12;\n" +
-	"\x14understands_failures\x18\x05 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\x13understandsFailures\"\xa6\x01\n" +
+	"\x0epayload_format\x18\x04 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x121\n" +
+	"\x14understands_failures\x18\x05 \x01(\bR\x13understandsFailures\"\xa6\x01\n" +
 	"\x13LoadJournalResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.carillon.v1.JournalEntryR\aentries\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x122\n" +
-	"\x06status\x18\x03 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xb9\x02\n" +
+	"\x06status\x18\x03 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xaf\x02\n" +
 	"\x13AwaitJournalRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2262,8 +2262,8 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x05names\x18\x03 \x03(\tR\x05names\x12-\n" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12A\n" +
 	"\x0epayload_format\x18\x05 \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x12-\n" +
-	"\x12knows_cancellation\x18\x06 \x01(\bR\x11knowsCancellation\x12:\n" +
-	"\x14watches_must_suspend\x18n \x01(\bB\bڙ*\x04\b\x06\x10\x01R\x12watchesMustSuspend\"\x7f\n" +
+	"\x12knows_cancellation\x18\x06 \x01(\bR\x11knowsCancellation\x120\n" +
+	"\x14watches_must_suspend\x18n \x01(\bR\x12watchesMustSuspend\"\x7f\n" +
 	"\x14AwaitJournalResponse\x123\n" +
 	"\aentries\x18\x01 \x03(\v2\x19.carillon.v1.JournalEntryR\aentries\x122\n" +
 	"\x06status\x18\x02 \x01(\v2\x1a.carillon.v1.JournalStatusR\x06status\"\xa2\x01\n" +
@@ -2289,15 +2289,15 @@ const file_carillon_v1_journal_service_proto_rawDesc = "" +
 	"\x17SignalExecutionResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12;\n" +
 	"\vcreate_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"createTime\"\x84\x02\n" +
+	"createTime\"\xfc\x01\n" +
 	"\x10SignalJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12&\n" +
 	"\fpayload_text\x18\x04 \x01(\tH\x00R\vpayloadText\x88\x01\x01\x12&\n" +
 	"\fpayload_json\x18\x05 \x01(\tH\x01R\vpayloadJson\x88\x01\x01\x12\x16\n" +
-	"\x06tenant\x18\x06 \x01(\tR\x06tenant\x12(\n" +
-	"\vincarnation\x18x \x01(\x04B\x06ڙ*\x02\b\x06R\vincarnationB\x0f\n" +
+	"\x06tenant\x18\x06 \x01(\tR\x06tenant\x12 \n" +
+	"\vincarnation\x18x \x01(\x04R\vincarnationB\x0f\n" +
 	"\r_payload_textB\x0f\n" +
 	"\r_payload_json\"s\n" +
 	"\x11SignalJobResponse\x12!\n" +

@@ -613,71 +613,6 @@ func (x *CallFacts) GetCancels() bool {
 	return false
 }
 
-// Since says which servers understand a field or an enum value of a request. The binary encoding makes an older server ignore it, so
-// the SDKs refuse to send it there.
-type Since struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The API revision that introduced it; see GetClockResponse.api_revision. The contents of a new field need no option of their own.
-	Revision uint32 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Ignoring it is harmless, so it is sent to any server. This covers the fields of a message, but not the values of an enum.
-	Hint bool `protobuf:"varint,2,opt,name=hint,proto3" json:"hint,omitempty"`
-	// Ignoring the field is harmless unless this field of the same message is also set.
-	OnlyWith      string `protobuf:"bytes,3,opt,name=only_with,json=onlyWith,proto3" json:"only_with,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Since) Reset() {
-	*x = Since{}
-	mi := &file_carillon_v1_options_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Since) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Since) ProtoMessage() {}
-
-func (x *Since) ProtoReflect() protoreflect.Message {
-	mi := &file_carillon_v1_options_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Since.ProtoReflect.Descriptor instead.
-func (*Since) Descriptor() ([]byte, []int) {
-	return file_carillon_v1_options_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *Since) GetRevision() uint32 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-func (x *Since) GetHint() bool {
-	if x != nil {
-		return x.Hint
-	}
-	return false
-}
-
-func (x *Since) GetOnlyWith() string {
-	if x != nil {
-		return x.OnlyWith
-	}
-	return ""
-}
-
 var file_carillon_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 	{
 		ExtendedType:  (*descriptorpb.ServiceOptions)(nil),
@@ -705,26 +640,10 @@ var file_carillon_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 	},
 	{
 		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
-		ExtensionType: (*Since)(nil),
-		Field:         86427,
-		Name:          "carillon.v1.since",
-		Tag:           "bytes,86427,opt,name=since",
-		Filename:      "carillon/v1/options.proto",
-	},
-	{
-		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
 		ExtensionType: (*string)(nil),
 		Field:         86428,
 		Name:          "carillon.v1.encoded_message",
 		Tag:           "bytes,86428,opt,name=encoded_message",
-		Filename:      "carillon/v1/options.proto",
-	},
-	{
-		ExtendedType:  (*descriptorpb.EnumValueOptions)(nil),
-		ExtensionType: (*Since)(nil),
-		Field:         86427,
-		Name:          "carillon.v1.value_since",
-		Tag:           "bytes,86427,opt,name=value_since",
 		Filename:      "carillon/v1/options.proto",
 	},
 }
@@ -751,23 +670,11 @@ var (
 
 // Extension fields to descriptorpb.FieldOptions.
 var (
-	// Required for a field that is added to a released request, at any depth.
-	//
-	// optional carillon.v1.Since since = 86427;
-	E_Since = &file_carillon_v1_options_proto_extTypes[3]
 	// Required for a bytes field of a request that the server decodes: the full name of the message in it. The limits on nested messages
 	// and values then apply to its contents. The field must be at the top level of the request.
 	//
 	// optional string encoded_message = 86428;
-	E_EncodedMessage = &file_carillon_v1_options_proto_extTypes[4]
-)
-
-// Extension fields to descriptorpb.EnumValueOptions.
-var (
-	// Required for a value that is added to an enum of a released request.
-	//
-	// optional carillon.v1.Since value_since = 86427;
-	E_ValueSince = &file_carillon_v1_options_proto_extTypes[5]
+	E_EncodedMessage = &file_carillon_v1_options_proto_extTypes[3]
 )
 
 var File_carillon_v1_options_proto protoreflect.FileDescriptor
@@ -850,18 +757,11 @@ const file_carillon_v1_options_proto_rawDesc = "" +
 	"\n" +
 	"PAGE_ITEMS\x10\x02\x12\x0e\n" +
 	"\n" +
-	"PAGE_BYTES\x10\x03\"T\n" +
-	"\x05Since\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\rR\brevision\x12\x12\n" +
-	"\x04hint\x18\x02 \x01(\bR\x04hint\x12\x1b\n" +
-	"\tonly_with\x18\x03 \x01(\tR\bonlyWith:I\n" +
+	"PAGE_BYTES\x10\x03:I\n" +
 	"\x0fmax_request_kib\x12\x1f.google.protobuf.ServiceOptions\x18\x9b\xa3\x05 \x01(\rR\rmaxRequestKib:L\n" +
 	"\x10carries_payloads\x12\x1f.google.protobuf.ServiceOptions\x18\x9c\xa3\x05 \x01(\bR\x0fcarriesPayloads:L\n" +
-	"\x04call\x12\x1e.google.protobuf.MethodOptions\x18\x9b\xa3\x05 \x01(\v2\x16.carillon.v1.CallFactsR\x04call:I\n" +
-	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\x9b\xa3\x05 \x01(\v2\x12.carillon.v1.SinceR\x05since:H\n" +
-	"\x0fencoded_message\x12\x1d.google.protobuf.FieldOptions\x18\x9c\xa3\x05 \x01(\tR\x0eencodedMessage:X\n" +
-	"\vvalue_since\x12!.google.protobuf.EnumValueOptions\x18\x9b\xa3\x05 \x01(\v2\x12.carillon.v1.SinceR\n" +
-	"valueSinceBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
+	"\x04call\x12\x1e.google.protobuf.MethodOptions\x18\x9b\xa3\x05 \x01(\v2\x16.carillon.v1.CallFactsR\x04call:H\n" +
+	"\x0fencoded_message\x12\x1d.google.protobuf.FieldOptions\x18\x9c\xa3\x05 \x01(\tR\x0eencodedMessageBEZCgithub.com/carillon-scheduler/carillon/proto/carillon/v1;carillonv1b\x06proto3"
 
 var (
 	file_carillon_v1_options_proto_rawDescOnce sync.Once
@@ -876,20 +776,18 @@ func file_carillon_v1_options_proto_rawDescGZIP() []byte {
 }
 
 var file_carillon_v1_options_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_carillon_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_carillon_v1_options_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
 var file_carillon_v1_options_proto_goTypes = []any{
-	(CallFacts_Permission)(0),             // 0: carillon.v1.CallFacts.Permission
-	(CallFacts_Scope)(0),                  // 1: carillon.v1.CallFacts.Scope
-	(CallFacts_Audit)(0),                  // 2: carillon.v1.CallFacts.Audit
-	(CallFacts_Retry)(0),                  // 3: carillon.v1.CallFacts.Retry
-	(CallFacts_Quota)(0),                  // 4: carillon.v1.CallFacts.Quota
-	(CallFacts_Page)(0),                   // 5: carillon.v1.CallFacts.Page
-	(*CallFacts)(nil),                     // 6: carillon.v1.CallFacts
-	(*Since)(nil),                         // 7: carillon.v1.Since
-	(*descriptorpb.ServiceOptions)(nil),   // 8: google.protobuf.ServiceOptions
-	(*descriptorpb.MethodOptions)(nil),    // 9: google.protobuf.MethodOptions
-	(*descriptorpb.FieldOptions)(nil),     // 10: google.protobuf.FieldOptions
-	(*descriptorpb.EnumValueOptions)(nil), // 11: google.protobuf.EnumValueOptions
+	(CallFacts_Permission)(0),           // 0: carillon.v1.CallFacts.Permission
+	(CallFacts_Scope)(0),                // 1: carillon.v1.CallFacts.Scope
+	(CallFacts_Audit)(0),                // 2: carillon.v1.CallFacts.Audit
+	(CallFacts_Retry)(0),                // 3: carillon.v1.CallFacts.Retry
+	(CallFacts_Quota)(0),                // 4: carillon.v1.CallFacts.Quota
+	(CallFacts_Page)(0),                 // 5: carillon.v1.CallFacts.Page
+	(*CallFacts)(nil),                   // 6: carillon.v1.CallFacts
+	(*descriptorpb.ServiceOptions)(nil), // 7: google.protobuf.ServiceOptions
+	(*descriptorpb.MethodOptions)(nil),  // 8: google.protobuf.MethodOptions
+	(*descriptorpb.FieldOptions)(nil),   // 9: google.protobuf.FieldOptions
 }
 var file_carillon_v1_options_proto_depIdxs = []int32{
 	0,  // 0: carillon.v1.CallFacts.permission:type_name -> carillon.v1.CallFacts.Permission
@@ -898,19 +796,15 @@ var file_carillon_v1_options_proto_depIdxs = []int32{
 	3,  // 3: carillon.v1.CallFacts.retry:type_name -> carillon.v1.CallFacts.Retry
 	4,  // 4: carillon.v1.CallFacts.quota:type_name -> carillon.v1.CallFacts.Quota
 	5,  // 5: carillon.v1.CallFacts.page:type_name -> carillon.v1.CallFacts.Page
-	8,  // 6: carillon.v1.max_request_kib:extendee -> google.protobuf.ServiceOptions
-	8,  // 7: carillon.v1.carries_payloads:extendee -> google.protobuf.ServiceOptions
-	9,  // 8: carillon.v1.call:extendee -> google.protobuf.MethodOptions
-	10, // 9: carillon.v1.since:extendee -> google.protobuf.FieldOptions
-	10, // 10: carillon.v1.encoded_message:extendee -> google.protobuf.FieldOptions
-	11, // 11: carillon.v1.value_since:extendee -> google.protobuf.EnumValueOptions
-	6,  // 12: carillon.v1.call:type_name -> carillon.v1.CallFacts
-	7,  // 13: carillon.v1.since:type_name -> carillon.v1.Since
-	7,  // 14: carillon.v1.value_since:type_name -> carillon.v1.Since
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	12, // [12:15] is the sub-list for extension type_name
-	6,  // [6:12] is the sub-list for extension extendee
+	7,  // 6: carillon.v1.max_request_kib:extendee -> google.protobuf.ServiceOptions
+	7,  // 7: carillon.v1.carries_payloads:extendee -> google.protobuf.ServiceOptions
+	8,  // 8: carillon.v1.call:extendee -> google.protobuf.MethodOptions
+	9,  // 9: carillon.v1.encoded_message:extendee -> google.protobuf.FieldOptions
+	6,  // 10: carillon.v1.call:type_name -> carillon.v1.CallFacts
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	10, // [10:11] is the sub-list for extension type_name
+	6,  // [6:10] is the sub-list for extension extendee
 	0,  // [0:6] is the sub-list for field type_name
 }
 
@@ -925,8 +819,8 @@ func file_carillon_v1_options_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_carillon_v1_options_proto_rawDesc), len(file_carillon_v1_options_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   2,
-			NumExtensions: 6,
+			NumMessages:   1,
+			NumExtensions: 4,
 			NumServices:   0,
 		},
 		GoTypes:           file_carillon_v1_options_proto_goTypes,

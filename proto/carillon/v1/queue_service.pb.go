@@ -1462,7 +1462,7 @@ var File_carillon_v1_queue_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\t\n" +
+	"\x1fcarillon/v1/queue_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x15carillon/v1/job.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\t\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -1474,9 +1474,9 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\vcreate_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12;\n" +
 	"\vupdate_time\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"updateTime\x12;\n" +
+	"updateTime\x123\n" +
 	"\abacklog\x18\n" +
-	" \x01(\v2\x19.carillon.v1.QueueBacklogB\x06ڙ*\x02\x10\x01R\abacklog\x12\x1b\n" +
+	" \x01(\v2\x19.carillon.v1.QueueBacklogR\abacklog\x12\x1b\n" +
 	"\tpaused_by\x18\v \x01(\tR\bpausedBy\x12;\n" +
 	"\vpause_until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"pauseUntil\x125\n" +
@@ -1488,12 +1488,12 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
 	"start_rate\x18\x1f \x01(\v2\x11.carillon.v1.RateR\tstartRate\x12'\n" +
 	"\x0fkey_concurrency\x18  \x01(\rR\x0ekeyConcurrency\x127\n" +
-	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x120\n" +
-	"\x10exact_key_limits\x18\" \x01(\bB\x06ڙ*\x02\b\x04R\x0eexactKeyLimits\x128\n" +
+	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x12(\n" +
+	"\x10exact_key_limits\x18\" \x01(\bR\x0eexactKeyLimits\x128\n" +
 	"\n" +
-	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
-	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x126\n" +
-	"\x05retry\x18+ \x01(\v2\x18.carillon.v1.RetryPolicyB\x06ڙ*\x02\b\x03R\x05retry\x1a9\n" +
+	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12B\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12.\n" +
+	"\x05retry\x18+ \x01(\v2\x18.carillon.v1.RetryPolicyR\x05retry\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
@@ -1527,7 +1527,7 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\x04R\arunning\x12%\n" +
 	"\x0erecurring_jobs\x18\x03 \x01(\x04R\rrecurringJobs\x12\x12\n" +
-	"\x04more\x18\x04 \x01(\bR\x04more\"\xfb\b\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\xe3\b\n" +
 	"\n" +
 	"QueuePatch\x12\x1b\n" +
 	"\x06paused\x18\x01 \x01(\bH\x00R\x06paused\x88\x01\x01\x12&\n" +
@@ -1546,12 +1546,12 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\n" +
 	"start_rate\x18\x1f \x01(\v2\x11.carillon.v1.RateR\tstartRate\x12,\n" +
 	"\x0fkey_concurrency\x18  \x01(\rH\x06R\x0ekeyConcurrency\x88\x01\x01\x127\n" +
-	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x125\n" +
-	"\x10exact_key_limits\x18\" \x01(\bB\x06ڙ*\x02\b\x04H\aR\x0eexactKeyLimits\x88\x01\x01\x128\n" +
+	"\x0ekey_start_rate\x18! \x01(\v2\x11.carillon.v1.RateR\fkeyStartRate\x12-\n" +
+	"\x10exact_key_limits\x18\" \x01(\bH\aR\x0eexactKeyLimits\x88\x01\x01\x128\n" +
 	"\n" +
-	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12J\n" +
-	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x02R\x0eattemptTimeout\x126\n" +
-	"\x05retry\x18+ \x01(\v2\x18.carillon.v1.RetryPolicyB\x06ڙ*\x02\b\x03R\x05retry\x1a9\n" +
+	"shed_after\x18) \x01(\v2\x19.google.protobuf.DurationR\tshedAfter\x12B\n" +
+	"\x0fattempt_timeout\x18* \x01(\v2\x19.google.protobuf.DurationR\x0eattemptTimeout\x12.\n" +
+	"\x05retry\x18+ \x01(\v2\x18.carillon.v1.RetryPolicyR\x05retry\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -1569,25 +1569,25 @@ const file_carillon_v1_queue_service_proto_rawDesc = "" +
 	"\x13CreateQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\x12%\n" +
 	"\x0epending_shards\x18\x02 \x03(\rR\rpendingShards\x120\n" +
-	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xd2\x01\n" +
+	"\bwarnings\x18\x03 \x03(\v2\x14.carillon.v1.WarningR\bwarnings\"\xb9\x01\n" +
 	"\x0fGetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12\x1b\n" +
-	"\tcount_all\x18\x03 \x01(\bR\bcountAll\x12)\n" +
-	"\vwith_counts\x18\x04 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
+	"\tcount_all\x18\x03 \x01(\bR\bcountAll\x12\x1f\n" +
+	"\vwith_counts\x18\x04 \x01(\bR\n" +
 	"withCounts\"<\n" +
 	"\x10GetQueueResponse\x12(\n" +
-	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\x84\x02\n" +
+	"\x05queue\x18\x01 \x01(\v2\x12.carillon.v1.QueueR\x05queue\"\xe1\x01\n" +
 	"\x11ListQueuesRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x02 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x03 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\x12%\n" +
-	"\tcount_all\x18\x04 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\bcountAll\x12'\n" +
+	"\x05stale\x18\x03 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\x12\x1b\n" +
+	"\tcount_all\x18\x04 \x01(\bR\bcountAll\x12\x1d\n" +
 	"\n" +
-	"all_states\x18\x05 \x01(\bB\bڙ*\x04\b\x02\x10\x01R\tallStates\"\x88\x01\n" +
+	"all_states\x18\x05 \x01(\bR\tallStates\"\x88\x01\n" +
 	"\x12ListQueuesResponse\x12*\n" +
 	"\x06queues\x18\x01 \x03(\v2\x12.carillon.v1.QueueR\x06queues\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x1e\n" +

@@ -726,7 +726,7 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\x04rule\x18\x04 \x01(\x0e2\x15.carillon.v1.FireRuleR\x04rule\x12\x14\n" +
 	"\x05named\x18\x05 \x01(\tR\x05named\x127\n" +
 	"\tlast_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\blastTime\x12\x14\n" +
-	"\x05count\x18\a \x01(\rR\x05count\"\xf2\x01\n" +
+	"\x05count\x18\a \x01(\rR\x05count\"\xe3\x01\n" +
 	"\x16ListZoneChangesRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x1f\n" +
 	"\vall_tenants\x18\x02 \x01(\bR\n" +
@@ -734,8 +734,8 @@ const file_carillon_v1_schedule_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\x05 \x01(\bR\x05stale\x12M\n" +
-	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\rڙ*\t\b\x02\x1a\x05staleR\fmaxStaleness\"t\n" +
+	"\x05stale\x18\x05 \x01(\bR\x05stale\x12>\n" +
+	"\rmax_staleness\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\fmaxStaleness\"t\n" +
 	"\x17ListZoneChangesResponse\x121\n" +
 	"\achanges\x18\x01 \x03(\v2\x17.carillon.v1.ZoneChangeR\achanges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xb2\x02\n" +

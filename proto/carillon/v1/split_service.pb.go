@@ -981,13 +981,13 @@ const file_carillon_v1_split_service_proto_rawDesc = "" +
 	"\x13GetAutoSplitRequest\"M\n" +
 	"\x14GetAutoSplitResponse\x125\n" +
 	"\n" +
-	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xb0\x02\n" +
+	"auto_split\x18\x01 \x01(\v2\x16.carillon.v1.AutoSplitR\tautoSplit\"\xa8\x02\n" +
 	"\x16UpdateAutoSplitRequest\x12\x1d\n" +
 	"\aenabled\x18\x01 \x01(\bH\x00R\aenabled\x88\x01\x01\x12\x1e\n" +
 	"\bmax_jobs\x18\x02 \x01(\x04H\x01R\amaxJobs\x88\x01\x01\x12 \n" +
 	"\tmax_bytes\x18\x03 \x01(\x04H\x02R\bmaxBytes\x88\x01\x01\x12/\n" +
-	"\x11loosen_key_limits\x18\x04 \x01(\bH\x03R\x0floosenKeyLimits\x88\x01\x01\x12G\n" +
-	"\x0enew_node_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x06ڙ*\x02\b\x04R\fnewNodeDelayB\n" +
+	"\x11loosen_key_limits\x18\x04 \x01(\bH\x03R\x0floosenKeyLimits\x88\x01\x01\x12?\n" +
+	"\x0enew_node_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\fnewNodeDelayB\n" +
 	"\n" +
 	"\b_enabledB\v\n" +
 	"\t_max_jobsB\f\n" +

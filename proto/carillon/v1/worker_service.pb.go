@@ -1924,7 +1924,7 @@ var File_carillon_v1_worker_service_proto protoreflect.FileDescriptor
 
 const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\n" +
-	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\x03\n" +
+	" carillon/v1/worker_service.proto\x12\vcarillon.v1\x1a\x18carillon/v1/errors.proto\x1a\x1bcarillon/v1/execution.proto\x1a\x19carillon/v1/options.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\bclaim_id\x18\x02 \x01(\tR\aclaimId\x12\x16\n" +
@@ -1933,10 +1933,10 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x05lease\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12-\n" +
 	"\x04wait\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12@\n" +
 	"\aweights\x18\a \x03(\v2&.carillon.v1.ClaimRequest.WeightsEntryR\aweights\x12\x1b\n" +
-	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12%\n" +
-	"\tmax_bytes\x18\t \x01(\rB\bڙ*\x04\b\x02\x10\x01R\bmaxBytes\x12K\n" +
+	"\tfirst_try\x18\b \x01(\bR\bfirstTry\x12\x1b\n" +
+	"\tmax_bytes\x18\t \x01(\rR\bmaxBytes\x12A\n" +
 	"\x0epayload_format\x18\n" +
-	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatB\bڙ*\x04\b\x02\x10\x01R\rpayloadFormat\x1a:\n" +
+	" \x01(\x0e2\x1a.carillon.v1.PayloadFormatR\rpayloadFormat\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xda\x01\n" +
@@ -1994,16 +1994,16 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x0f_received_order\"\\\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x120\n" +
-	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\xaa\x02\n" +
+	"\x05items\x18\x02 \x03(\v2\x1a.carillon.v1.HeartbeatItemR\x05items\"\x96\x02\n" +
 	"\rHeartbeatItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x121\n" +
 	"\x06extend\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06extend\x12\x1f\n" +
-	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x122\n" +
-	"\x04logs\x18\x05 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logs\x12@\n" +
+	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x12(\n" +
+	"\x04logs\x18\x05 \x03(\v2\x14.carillon.v1.LogLineR\x04logs\x126\n" +
 	"\x17worker_enforces_timeout\x18\n" +
-	" \x01(\bB\bڙ*\x04\b\x03\x10\x01R\x15workerEnforcesTimeoutB\v\n" +
+	" \x01(\bR\x15workerEnforcesTimeoutB\v\n" +
 	"\t_progress\"K\n" +
 	"\x11HeartbeatResponse\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.carillon.v1.HeartbeatResultR\aresults\"\xd0\x01\n" +
@@ -2011,55 +2011,55 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x124\n" +
 	"\x06status\x18\x02 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
 	"\bdeadline\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12,\n" +
-	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xbb\x02\n" +
+	"\x05error\x18\x04 \x01(\v2\x16.carillon.v1.ItemErrorR\x05error\"\xa7\x02\n" +
 	"\x19HeartbeatExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
 	"leaseToken\x121\n" +
 	"\x06extend\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06extend\x12\x1f\n" +
 	"\bprogress\x18\x04 \x01(\fH\x00R\bprogress\x88\x01\x01\x12\x16\n" +
-	"\x06worker\x18\x05 \x01(\tR\x06worker\x122\n" +
-	"\x04logs\x18\x06 \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logs\x12@\n" +
+	"\x06worker\x18\x05 \x01(\tR\x06worker\x12(\n" +
+	"\x04logs\x18\x06 \x03(\v2\x14.carillon.v1.LogLineR\x04logs\x126\n" +
 	"\x17worker_enforces_timeout\x18\n" +
-	" \x01(\bB\bڙ*\x04\b\x03\x10\x01R\x15workerEnforcesTimeoutB\v\n" +
+	" \x01(\bR\x15workerEnforcesTimeoutB\v\n" +
 	"\t_progress\"\x8a\x01\n" +
 	"\x1aHeartbeatExecutionResponse\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.carillon.v1.HeartbeatStatusR\x06status\x126\n" +
-	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\xce\x01\n" +
+	"\bdeadline\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\"\xb4\x01\n" +
 	"\tSucceeded\x12\x16\n" +
-	"\x06result\x18\x01 \x01(\fR\x06result\x12,\n" +
-	"\vresult_text\x18\x02 \x01(\tB\x06ڙ*\x02\b\x02H\x00R\n" +
-	"resultText\x88\x01\x01\x12,\n" +
-	"\vresult_json\x18\x03 \x01(\tB\x06ڙ*\x02\b\x02H\x01R\n" +
-	"resultJson\x88\x01\x01\x12-\n" +
-	"\rlost_children\x18n \x03(\rB\bڙ*\x04\b\x06\x10\x01R\flostChildrenB\x0e\n" +
+	"\x06result\x18\x01 \x01(\fR\x06result\x12$\n" +
+	"\vresult_text\x18\x02 \x01(\tH\x00R\n" +
+	"resultText\x88\x01\x01\x12$\n" +
+	"\vresult_json\x18\x03 \x01(\tH\x01R\n" +
+	"resultJson\x88\x01\x01\x12#\n" +
+	"\rlost_children\x18n \x03(\rR\flostChildrenB\x0e\n" +
 	"\f_result_textB\x0e\n" +
-	"\f_result_json\"\xfb\x02\n" +
+	"\f_result_json\"\xc9\x02\n" +
 	"\x06Failed\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12#\n" +
 	"\rnon_retryable\x18\x02 \x01(\bR\fnonRetryable\x12:\n" +
 	"\vretry_after\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\x12&\n" +
-	"\tunstarted\x18\x14 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\tunstarted\x12M\n" +
-	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\bڙ*\x04\b\x04\x10\x01R\x0ewaitForUpgrade\x12)\n" +
-	"\vfailed_step\x18\x05 \x01(\tB\bڙ*\x04\b\x05\x10\x01R\n" +
-	"failedStep\x12'\n" +
+	"retryAfter\x12\x1c\n" +
+	"\tunstarted\x18\x14 \x01(\bR\tunstarted\x12C\n" +
+	"\x10wait_for_upgrade\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x0ewaitForUpgrade\x12\x1f\n" +
+	"\vfailed_step\x18\x05 \x01(\tR\n" +
+	"failedStep\x12\x1d\n" +
 	"\n" +
-	"error_type\x18\x06 \x01(\tB\bڙ*\x04\b\x05\x10\x01R\terrorType\x12/\n" +
-	"\x0eerror_location\x18\a \x01(\tB\bڙ*\x04\b\x05\x10\x01R\rerrorLocation\"\xfc\x01\n" +
+	"error_type\x18\x06 \x01(\tR\terrorType\x12%\n" +
+	"\x0eerror_location\x18\a \x01(\tR\rerrorLocation\"\xe2\x01\n" +
 	"\aSnoozed\x120\n" +
 	"\x05until\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
-	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x1e\n" +
-	"\x06awaits\x18\x03 \x03(\tB\x06ڙ*\x02\b\x04R\x06awaits\x12%\n" +
+	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x16\n" +
+	"\x06awaits\x18\x03 \x03(\tR\x06awaits\x12\x1d\n" +
 	"\n" +
-	"awaits_all\x18\x04 \x01(\bB\x06ڙ*\x02\b\x04R\tawaitsAll\x124\n" +
-	"\x0ereceived_order\x18\x05 \x01(\rB\bڙ*\x04\b\x05\x10\x01H\x00R\rreceivedOrder\x88\x01\x01B\x11\n" +
-	"\x0f_received_order\"2\n" +
-	"\bReleased\x12&\n" +
-	"\tunstarted\x18\x01 \x01(\bB\bڙ*\x04\b\x05\x10\x01R\tunstarted\"Z\n" +
+	"awaits_all\x18\x04 \x01(\bR\tawaitsAll\x12*\n" +
+	"\x0ereceived_order\x18\x05 \x01(\rH\x00R\rreceivedOrder\x88\x01\x01B\x11\n" +
+	"\x0f_received_order\"(\n" +
+	"\bReleased\x12\x1c\n" +
+	"\tunstarted\x18\x01 \x01(\bR\tunstarted\"Z\n" +
 	"\x0fCompleteRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12/\n" +
-	"\x05items\x18\x02 \x03(\v2\x19.carillon.v1.CompleteItemR\x05items\"\xdf\x02\n" +
+	"\x05items\x18\x02 \x03(\v2\x19.carillon.v1.CompleteItemR\x05items\"\xd5\x02\n" +
 	"\fCompleteItem\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2067,8 +2067,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\tsucceeded\x18\x03 \x01(\v2\x16.carillon.v1.SucceededH\x00R\tsucceeded\x12-\n" +
 	"\x06failed\x18\x04 \x01(\v2\x13.carillon.v1.FailedH\x00R\x06failed\x120\n" +
 	"\asnoozed\x18\x05 \x01(\v2\x14.carillon.v1.SnoozedH\x00R\asnoozed\x123\n" +
-	"\breleased\x18\x06 \x01(\v2\x15.carillon.v1.ReleasedH\x00R\breleased\x122\n" +
-	"\x04logs\x18\a \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\t\n" +
+	"\breleased\x18\x06 \x01(\v2\x15.carillon.v1.ReleasedH\x00R\breleased\x12(\n" +
+	"\x04logs\x18\a \x03(\v2\x14.carillon.v1.LogLineR\x04logsB\t\n" +
 	"\aoutcome\"I\n" +
 	"\x10CompleteResponse\x125\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.carillon.v1.CompleteResultR\aresults\"\xa2\x01\n" +
@@ -2076,7 +2076,7 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x123\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.carillon.v1.ExecutionStateH\x00R\x05state\x12.\n" +
 	"\x05error\x18\x03 \x01(\v2\x16.carillon.v1.ItemErrorH\x00R\x05errorB\b\n" +
-	"\x06result\"\xf0\x02\n" +
+	"\x06result\"\xe6\x02\n" +
 	"\x18CompleteExecutionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vlease_token\x18\x02 \x01(\tR\n" +
@@ -2085,8 +2085,8 @@ const file_carillon_v1_worker_service_proto_rawDesc = "" +
 	"\x06failed\x18\x04 \x01(\v2\x13.carillon.v1.FailedH\x00R\x06failed\x120\n" +
 	"\asnoozed\x18\x05 \x01(\v2\x14.carillon.v1.SnoozedH\x00R\asnoozed\x123\n" +
 	"\breleased\x18\x06 \x01(\v2\x15.carillon.v1.ReleasedH\x00R\breleased\x12\x16\n" +
-	"\x06worker\x18\a \x01(\tR\x06worker\x122\n" +
-	"\x04logs\x18\b \x03(\v2\x14.carillon.v1.LogLineB\bڙ*\x04\b\x03\x10\x01R\x04logsB\t\n" +
+	"\x06worker\x18\a \x01(\tR\x06worker\x12(\n" +
+	"\x04logs\x18\b \x03(\v2\x14.carillon.v1.LogLineR\x04logsB\t\n" +
 	"\aoutcome\"N\n" +
 	"\x19CompleteExecutionResponse\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.carillon.v1.ExecutionStateR\x05state*\x8e\x01\n" +

@@ -190,8 +190,8 @@ func (c *Client) sendCreates(batch []*pendingCreate) {
 
 // createBatch sends a batch and delivers the results. If the server rejects the whole
 // request as invalid, createBatch retries each half, so that one caller's bad job does
-// not fail the others. (Invalid UTF-8, for example, keeps the server from decoding the
-// request at all.)
+// not fail the others. (A field that the server does not know, for example, fails the
+// whole request.)
 func (c *Client) createBatch(ctx context.Context, batch []*pendingCreate, earlier ambiguity) {
 	ctx = trace.ContextWithSpanContext(ctx, batchSpan(batch))
 	if len(batch) == 1 {

@@ -670,8 +670,8 @@ var (
 
 // Extension fields to descriptorpb.FieldOptions.
 var (
-	// Required for a bytes field of a request that the server decodes: the full name of the message in it. The limits on nested messages
-	// and values then apply to its contents. The field must be at the top level of the request.
+	// Required for a bytes field of a request that the server decodes: the full name of the message in it. Its contents then count towards
+	// the limits on nested messages and values, and must have no unknown fields.
 	//
 	// optional string encoded_message = 86428;
 	E_EncodedMessage = &file_carillon_v1_options_proto_extTypes[3]

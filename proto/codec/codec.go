@@ -1,6 +1,5 @@
 // Package codec provides the binary encoding that the server and its clients share. It uses generated code for the messages that have it,
-// and reflection for the others, with the same result. The package also locates unpaired surrogates in JSON, which decoders do not
-// report clearly. It has no state and is safe for concurrent use.
+// and reflection for the others, with the same result. It has no state and is safe for concurrent use.
 package codec
 
 import (

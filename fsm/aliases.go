@@ -8,7 +8,6 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/permits"
 	"github.com/carillon-scheduler/carillon/fsm/internal/quarantine"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
-	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/split"
@@ -96,8 +95,8 @@ const (
 	SliceMS             = permits.SliceMS
 	MaxReleaseStep      = quarantine.MaxReleaseStep
 	DeletedJobKeptMS    = query.DeletedJobKeptMS
-	MaxBackfill         = recurring.MaxBackfill
-	MaxBackfillInTurn   = recurring.MaxBackfillInTurn
+	MaxBackfill         = bound.MaxBackfill
+	MaxBackfillInTurn   = bound.MaxBackfillInTurn
 	MaxCancelTasks      = tasks.MaxCancelTasks
 )
 

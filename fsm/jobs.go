@@ -1,11 +1,10 @@
 package fsm
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/filters"
-	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
 	"github.com/carillon-scheduler/carillon/fsm/internal/recurring"
+	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
 	"github.com/carillon-scheduler/carillon/fsm/internal/settings"
 	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
@@ -25,11 +24,11 @@ func ErrorPattern(text string) string { return filters.ErrorPattern(text) }
 // HousekeepDue reports whether a Housekeep command at nowMS would change anything, so
 // that idle shards need no log entries.
 func HousekeepDue(r Reader, nowMS, eventsMaxAgeMS int64) bool {
-	return admin.HousekeepDue(r, nowMS, eventsMaxAgeMS)
+	return rows.HousekeepDue(r, nowMS, eventsMaxAgeMS)
 }
 
 // IsKeyed reports whether a create has a unique or debounce key.
-func IsKeyed(c *storagev1.CreateJob) bool { return jobs.IsKeyed(c) }
+func IsKeyed(c *storagev1.CreateJob) bool { return spec.IsKeyed(c) }
 
 // BackfillTaskID returns the task id of a backfill of one incarnation of a job.
 func BackfillTaskID(tenant, jobID string, incarnation uint64, id string) string {
@@ -76,10 +75,6 @@ const OnlyAttemptError = spec.OnlyAttemptError
 // IsHashOf reports whether a stored hash is that of the request c, whichever defaults the request was accepted with.
 func IsHashOf(stored []byte, c *storagev1.CreateJob) bool { return spec.IsHashOf(stored, c) }
 
-// OwnRetryFields returns the fields that a job's retry policy sets itself, because they are pinned or
-// differ from the built-in defaults. Bit n-1 stands for field number n.
-func OwnRetryFields(p *storagev1.RetryPolicy) uint32 { return uint32(spec.OwnRetryFields(p)) }
-
 // DeadReason says why e is a dead letter; unspecified when it is none.
 func DeadReason(e *storagev1.Execution) storagev1.DeadReason { return spec.DeadReason(e) }
 
@@ -115,3 +110,5 @@ func RedefinedMS(j *storagev1.Job) int64 { return series.RedefinedMS(j) }
 // PurgedToMS returns the latest scheduled time of a job whose dead letter may have been
 // purged, or 0. If j is nil, the result covers only the purges that jobs do not record.
 func PurgedToMS(meta *storagev1.Meta, j *storagev1.Job) int64 { return series.PurgedToMS(meta, j) }
+
+func OwnRetryFields(p *storagev1.RetryPolicy) spec.RetryFields { return spec.OwnRetryFields(p) }

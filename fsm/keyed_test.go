@@ -8,6 +8,7 @@ import (
 	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/search"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -56,7 +57,7 @@ func TestJobsWithSimilarIDsDoNotHoldAKey(t *testing.T) {
 	s := newAuditShard(t, MaxLevel)
 	// These take the very ids that the key's next jobs would get.
 	for i := range uint64(jobs.MaxKeyLookalikes) {
-		s.do(createWithID(jobs.KeyedJobID(testKeyPrefix, jobs.MaxKeyLookalikes+1+i)))
+		s.do(createWithID(spec.KeyedJobID(testKeyPrefix, jobs.MaxKeyLookalikes+1+i)))
 	}
 	items := s.do(uniqueCreates(2)).Items
 	if items[0].Create != storagev1.CreateOutcome_CREATE_OUTCOME_CREATED || s.m.Meta().Jobs != jobs.MaxKeyLookalikes+1 {

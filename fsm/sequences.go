@@ -3,9 +3,9 @@ package fsm
 import (
 	"strings"
 
-	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/query"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	"github.com/carillon-scheduler/carillon/internal/api/idhash"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -30,6 +30,6 @@ func ScanDeadMembers(r Reader, filter *storagev1.Selection, maxRows int, fn func
 // MayBeInSequence reports whether the id of an execution's job has a tag, and was not generated for a unique or debounce key.
 func MayBeInSequence(id Identity) bool {
 	tag := keys.LeadingTag(id.JobID)
-	prefix, hasKeyedSuffix := strings.CutSuffix(id.JobID, jobs.KeyedJobID("-", id.Incarnation))
+	prefix, hasKeyedSuffix := strings.CutSuffix(id.JobID, spec.KeyedJobID("-", id.Incarnation))
 	return tag != "" && !(hasKeyedSuffix && len(prefix+"-") == len(idhash.KeyPrefix(tag, "", "", "")))
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"github.com/carillon-scheduler/carillon/fsm/internal/admin"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	"github.com/carillon-scheduler/carillon/fsm/internal/split"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
@@ -26,5 +25,4 @@ func SealOf(r Reader) *storagev1.Split {
 	return ReadMeta(r).Split
 }
 
-// SealedRefusal returns the refusal of a command to the shard that s has sealed.
-func SealedRefusal(s *storagev1.Split) *Refusal { return admin.RefuseSealed(s, nil) }
+func SealedRefusal(s *storagev1.Split) *Refusal { return split.SealedRefusal(s) }

@@ -52,15 +52,10 @@ func removeExpiredFigures(tx *txn.Tx) int {
 	if tx.Meta.Level < bound.FiguresLevel {
 		return 0
 	}
-	first := firstExpiredFigures(tx, tx.Stamp)
+	first := rows.FirstExpiredFigures(tx, tx.Stamp)
 	if first == nil {
 		return 0
 	}
 	tx.DeleteRange(first, keys.Figures(tx.Stamp+1))
 	return 1
-}
-
-func firstExpiredFigures(r rows.Reader, nowMS int64) []byte {
-	key, _ := rows.First(r, []byte{keys.KindExtended, keys.ExtendedFigures}, keys.Figures(nowMS+1))
-	return key
 }

@@ -267,26 +267,3 @@ func (sw *Sweeper) noteRemoved(runs []*storagev1.Execution) {
 		runs = runs[n:]
 	}
 }
-
-func HousekeepDue(r rows.Reader, nowMS, eventsMaxAgeMS int64) bool {
-	if meta := rows.ReadMeta(r); rows.IsIndexingRecurring(meta) || len(meta.GetReadyReorderCursor()) > 0 {
-		return true
-	}
-	if key, _ := rows.First(r, []byte{keys.KindExpiry}, keys.AppendTime([]byte{keys.KindExpiry}, nowMS+1)); key != nil {
-		return true
-	}
-	for _, expired := range keys.ExpiredHistory(nowMS) {
-		if key, _ := rows.First(r, expired.Start, expired.End); key != nil {
-			return true
-		}
-	}
-	if firstExpiredFigures(r, nowMS) != nil {
-		return true
-	}
-	if eventsMaxAgeMS <= 0 {
-		return false
-	}
-	_, value := rows.First(r, []byte{keys.KindEvent}, []byte{keys.KindEvent + 1})
-	at, ok := rows.FieldVarint(value, rows.EventRecordAtMS)
-	return value != nil && ok && int64(at) < nowMS-eventsMaxAgeMS
-}

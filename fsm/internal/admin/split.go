@@ -64,9 +64,7 @@ func RefuseSealed(s *storagev1.Split, c *storagev1.Command) *result.Refusal {
 	if split.Same(s, c.GetBeginSplit().GetSplit()) || split.Same(s, c.GetSealSplit().GetSplit()) {
 		return nil
 	}
-	r := result.Refuse(result.Sealed, "shard %d has been split into shards %d and %d", s.Parent, s.Heir, s.Other)
-	r.Version = s.MapVersion
-	return r
+	return split.SealedRefusal(s)
 }
 
 func validSplit(tx *txn.Tx, s *storagev1.Split) *result.Refusal {

@@ -23,6 +23,10 @@ const (
 
 	// MaxBatch is the most items of one command, and the most rows that a bulk step or an advance works on.
 	MaxBatch = 1000
+	// MaxBackfill limits the occurrences of one backfill. MaxBackfillInTurn is the
+	// limit for a sequential backfill, whose row lists all that are pending.
+	MaxBackfill       = 100_000
+	MaxBackfillInTurn = 1000
 	// LeastJobBytes is the minimum size charged for a create where new work is
 	// measured in bytes, since small jobs all cost about the same.
 	LeastJobBytes = 200

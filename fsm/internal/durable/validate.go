@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
-	"github.com/carillon-scheduler/carillon/fsm/internal/jobs"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/series"
+	"github.com/carillon-scheduler/carillon/fsm/internal/spec"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
@@ -80,7 +80,7 @@ func childRefusal(c *storagev1.CreateJob) *result.Refusal {
 		return result.Invalid("child", "missing")
 	case series.Recurs(c.Schedule):
 		return result.Invalid("child.schedule", "a child must be a one-shot job")
-	case jobs.IsKeyed(c), c.Template.GetSequence() != nil:
+	case spec.IsKeyed(c), c.Template.GetSequence() != nil:
 		return result.Invalid("child", "a child cannot have a unique, debounce or sequence key")
 	}
 	return nil

@@ -59,7 +59,7 @@ func (cr *Creator) Create(c *storagev1.CreateJobs) result.Result {
 		switch {
 		case item.Template.GetSequence() != nil:
 			items[i] = cr.createInSequence(item, refused)
-		case IsKeyed(item) && cr.Tx.HasJobFeatures():
+		case spec.IsKeyed(item) && cr.Tx.HasJobFeatures():
 			items[i] = cr.createKeyed(item)
 		default:
 			items[i] = cr.createJob(item)

@@ -1,9 +1,6 @@
 package jobs
 
 import (
-	"strconv"
-	"strings"
-
 	"github.com/carillon-scheduler/carillon/fsm/internal/bound"
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
 	"github.com/carillon-scheduler/carillon/fsm/internal/result"
@@ -25,7 +22,7 @@ const (
 	// MaxKeyLookalikes limits the search for a key's newest job. It has to skip jobs
 	// whose callers chose an id with the key's prefix.
 	MaxKeyLookalikes = 16
-	// maxKeyedSuffixBytes is the most that KeyedJobID appends.
+	// maxKeyedSuffixBytes is the most that spec.KeyedJobID appends.
 	maxKeyedSuffixBytes = 1 + 16
 )
 
@@ -121,10 +118,10 @@ func keyRefusal(j *storagev1.Job, t *storagev1.Template, field, change string) *
 func (cr *Creator) createNextOfKey(c *storagev1.CreateJob) result.Item {
 	// Skip the incarnations whose ids a caller has taken. They sort before every job of
 	// the key, so newest has seen that there are at most MaxKeyLookalikes.
-	jobID := KeyedJobID(c.JobId, cr.Tx.Meta.Incarnation+1)
+	jobID := spec.KeyedJobID(c.JobId, cr.Tx.Meta.Incarnation+1)
 	for rows.ReadJob(cr.Tx, c.Tenant, jobID) != nil {
 		cr.Tx.Meta.Incarnation++
-		jobID = KeyedJobID(c.JobId, cr.Tx.Meta.Incarnation+1)
+		jobID = spec.KeyedJobID(c.JobId, cr.Tx.Meta.Incarnation+1)
 	}
 	item := cr.createJob(spec.KeyedCreate(c, jobID))
 	if item.Refusal == nil {
@@ -133,28 +130,13 @@ func (cr *Creator) createNextOfKey(c *storagev1.CreateJob) result.Item {
 	return item
 }
 
-func IsKeyed(c *storagev1.CreateJob) bool { return c.UniqueKey != "" || c.DebounceKey != "" }
-
 func CountKeyed(items []*storagev1.CreateJob) (n int) {
 	for _, c := range items {
-		if IsKeyed(c) {
+		if spec.IsKeyed(c) {
 			n++
 		}
 	}
 	return n
-}
-
-// KeyedJobID completes a key's prefix with an incarnation, so that higher incarnations
-// sort first: a letter that decreases with the number of digits, and then the
-// complement of each hexadecimal digit.
-func KeyedJobID(prefix string, incarnation uint64) string {
-	const digits = "0123456789abcdef"
-	hex := strconv.FormatUint(incarnation, 16)
-	id := append([]byte(prefix), 'z'-byte(len(hex)))
-	for i := range len(hex) {
-		id = append(id, digits[15-strings.IndexByte(digits, hex[i])])
-	}
-	return string(id)
 }
 
 func validKeyed(c *storagev1.CreateJob) *result.Refusal {

@@ -20,13 +20,6 @@ import (
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
 
-const (
-	// MaxBackfill limits the occurrences of one backfill. MaxBackfillInTurn is the
-	// limit for a sequential backfill, whose row lists all that are pending.
-	MaxBackfill       = 100_000
-	MaxBackfillInTurn = 1000
-)
-
 // Backfills creates executions for past occurrences of a job, as a task.
 type Backfills struct {
 	Tx       *txn.Tx
@@ -88,9 +81,9 @@ func (bf *Backfills) validate(c *storagev1.StartBackfill) *result.Refusal {
 	if r := spec.ValidJobName(c.Tenant, c.JobId); r != nil {
 		return r
 	}
-	most := uint32(MaxBackfill)
+	most := uint32(bound.MaxBackfill)
 	if c.InTurn {
-		most = MaxBackfillInTurn
+		most = bound.MaxBackfillInTurn
 	}
 	switch {
 	case !bound.IsID(c.Id):

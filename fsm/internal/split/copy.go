@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/carillon-scheduler/carillon/fsm/internal/keys"
+	"github.com/carillon-scheduler/carillon/fsm/internal/result"
 	"github.com/carillon-scheduler/carillon/fsm/internal/rows"
 	storagev1 "github.com/carillon-scheduler/carillon/proto/carillon/storage/v1"
 )
@@ -205,4 +206,11 @@ func (m *mirror) uncount(owners side, key []byte) {
 	if value, ok := m.Get(key); ok {
 		count(&m.copy.counted, key, value, -1)
 	}
+}
+
+// SealedRefusal returns the refusal of a command to the shard that s has sealed.
+func SealedRefusal(s *storagev1.Split) *result.Refusal {
+	r := result.Refuse(result.Sealed, "shard %d has been split into shards %d and %d", s.Parent, s.Heir, s.Other)
+	r.Version = s.MapVersion
+	return r
 }

@@ -111,7 +111,7 @@ func OwnRetry(r *storagev1.RetryPolicy) *carillonv1.RetryPolicy {
 	if r == nil {
 		return nil
 	}
-	own := fsm.OwnRetryFields(r)
+	own := uint32(fsm.OwnRetryFields(r))
 	if own == 0 {
 		return &carillonv1.RetryPolicy{}
 	}

@@ -74,7 +74,7 @@ func CompleteRetry(policy *storagev1.RetryPolicy, requested *carillonv1.RetryPol
 	for field := range requested.ProtoReflect().Range {
 		given |= 1 << (field.Number() - 1)
 	}
-	policy.Pinned = given &^ fsm.OwnRetryFields(policy)
+	policy.Pinned = given &^ uint32(fsm.OwnRetryFields(policy))
 }
 
 // WithSafeDefaults returns a copy of the result of Retry in which each omitted setting has today's default.
